@@ -32,10 +32,12 @@ class RunnablePrograms(WindowPrograms):
 class Connection:
     """Both ends of one connection. `received` is the next sequence number that the pod expects."""
 
-    def __init__(self, programs, *, port=40000, family=4, first_sequence=1000, entry_device=UPLINK_INDEX):
+    def __init__(
+        self, programs, *, port=40000, peer_port=443, family=4, first_sequence=1000, entry_device=UPLINK_INDEX
+    ):
         self.received = first_sequence
         self._programs = programs
-        self._ports = (port, 443)
+        self._ports = (port, peer_port)
         self._entry_device = entry_device
         addresses = ("10.88.0.10", "198.18.0.1") if family == 4 else ("fd00:88::10", "fd00:77::1")
         self._addresses = [ipaddress.ip_address(address).packed for address in addresses]

@@ -213,8 +213,8 @@ def test_a_stalled_connection_gets_its_sockets_window_back_for_good(programs, pa
 
 @pytest.mark.kernel("virtual-time")
 def test_a_stall_ends_although_the_sender_answers_sooner_than_in_its_handshake(programs):
-    """The handshake waited in the link's queue."""
-    connection = Connection(programs)
+    """The handshake waited in the link's queue, and the programs know no faster one to this port."""
+    connection = Connection(programs, peer_port=8443)
     connection.send(SYN, options=syn_options(0))
     pause(0.003)
     connection.receive(0, SYN | ACK, options=syn_options())
