@@ -16,7 +16,8 @@
  * the next 20 ms. Two more rules give it its rate:
  *
  *   departure = now                                        while all such pods together use under a third of the rate
- *   the greedy pods' rate = rate - 2 x the pod's rate      while the pod waits for a free time; so they leave it more
+ *   the greedy pods' rate = rate - 2 x the pod's rate      while the pod waits for a free time, so that they leave it more
+ *                                                          (but no more than its share or its limit)
  *
  * The terms of this file:
  *
@@ -77,7 +78,7 @@
  * instead of calling find_turn(), for such packets as bare ACKs and those of thin flows. A thin flow is one that sends
  * little beside its pod's other flows (thin.h).
  */
-#define TURN_FIRST_FREE 0 /* waits only for the first free time in the calendar */
+#define TURN_FIRST_FREE 0 /* waits only for the first free time in the calendar (see wait_without_turn()) */
 /*      DROP (-1)            is dropped, and never reaches take_turn(); defined in packet.h */
 #define TURN_FREE (-2)    /* leaves now, on top of its pod's share */
 #define TURN_THIN (-3)    /* leaves now, and counts towards its pod's share */
@@ -315,7 +316,8 @@ static __always_inline void add_to_member(const struct arrival *arrival, __s64 t
 
 /* Check whether this queue is what delays a packet, rather than the pod's own rate limit or another limit.
  *
- * The wait behind the pod's earlier packets does not matter, because this queue or a limit has delayed those too.
+ * It is if the turn outlasts the wait for the limits, or if the limits explain less than half of the whole wait. The wait
+ * behind the pod's earlier packets must not count as a limit's, because this queue may be what has delayed those.
  */
 static __always_inline bool is_delayed_by_queue(const struct arrival *arrival, __s64 turn, __s64 calendar_wait)
 {

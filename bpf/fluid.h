@@ -23,6 +23,9 @@
 /* A pod is late only by more than this many periods of the calendar, which a packet often waits. */
 #define LATE_PERIODS 2
 
+/* A late pod's rate is kept up to its limit plus this part of it, because the pod cannot use every gap. */
+#define LIMIT_MARGIN_PART 8
+
 #define FULL_SPEED (1 << 24)
 
 /* Sums over members. They share a word, because a VERIFIED_ONCE function returns only one scalar. No field overflows with
@@ -121,6 +124,20 @@ static __always_inline void note_recent_time(struct member *member, __s64 now, _
 	ONCE(member->recent_time) = ONCE(member->recent_time) * (span - elapsed) / span + min(duration, span);
 }
 
+/* Return what to keep for a late member in each span: its recent time, but only as much as its own limit lets it add. */
+static __always_inline __s64 time_to_keep(const struct fair_queue *queue, __u32 queue_id, __u32 slot, __s64 recent_time)
+{
+	__u32 direction = (queue_id < LEVEL_QUEUES ? queue_id / LEVEL_QUEUES_PER_POINT : queue_id) & 1;
+	const struct slot *settings = element(&nq_slots, index_of(slot, direction));
+	__u64 limit_cost = settings ? settings->limit_cost : 0;
+	__s64 limit_time;
+
+	if (limit_cost <= ONCE(queue->cost))
+		return recent_time;
+	limit_time = (ONCE(queue->cost) << 16) / limit_cost * ONCE(queue->span) >> 16;
+	return clamp(limit_time + ((__u64)limit_time / LIMIT_MARGIN_PART) - recent_time, 0, recent_time);
+}
+
 /* Return a member's union sums, or 0 if it has finished. Add a member without a backlog to the queue's own sums. */
 VERIFIED_ONCE __u64 weigh(__u32 queue_id, __u32 slot, __s64 served, __s64 late_after)
 {
@@ -138,6 +155,7 @@ VERIFIED_ONCE __u64 weigh(__u32 queue_id, __u32 slot, __s64 served, __s64 late_a
 	} else if (ONCE(member->departure) > late_after) {
 		sums.late_weight = weight_of(slot);
 		ONCE(queue->late_time) += ONCE(member->recent_time);
+		ONCE(queue->kept_time) += time_to_keep(queue, queue_id, slot, ONCE(member->recent_time));
 	} else {
 		ONCE(queue->finished_time) += ONCE(member->recent_time);
 		ONCE(queue->finished_weight) += weight_of(slot);
@@ -180,6 +198,7 @@ static __always_inline union sums serve(__u32 queue_id, struct fair_queue *queue
 		/* A finished member is removed, and so is seen once. The others are seen in every step. */
 		sums.word = 0;
 		ONCE(queue->late_time) = 0;
+		ONCE(queue->kept_time) = 0;
 		for (int word = 0; word < SLOTS / 32; word++)
 			if (ONCE(queue->waiting[word]))
 				sums.word += weigh_word(queue_id, word, served, late_after);
@@ -196,13 +215,13 @@ static __always_inline union sums serve(__u32 queue_id, struct fair_queue *queue
  * The members without a backlog take their recent rates, and the late ones as much again, but none more than an equal
  * share. For example, a light pod that takes a fifth leaves each of two greedy pods a speed of 0.4.
  */
-static __always_inline __u64 divide_rate(struct fair_queue *queue, union sums sums, __u64 horizon)
+static __always_inline __u64 divide_rate(struct fair_queue *queue, union sums sums)
 {
 	__u64 waiting_weight = sums.weight + sums.late_weight;
-	__u64 span = recent_span(horizon);
+	__u64 span = ONCE(queue->span) ?: 1;
 	__s64 late_part, left_part;
 
-	late_part = min(fraction(ONCE(queue->late_time), span), fraction(sums.late_weight, waiting_weight ?: 1));
+	late_part = min(fraction(ONCE(queue->kept_time), span), fraction(sums.late_weight, waiting_weight ?: 1));
 	ONCE(queue->late_part) = late_part;
 	if (!sums.weight)
 		return FULL_SPEED;
@@ -213,9 +232,10 @@ static __always_inline __u64 divide_rate(struct fair_queue *queue, union sums su
 
 /* Bring a queue's model up to date, and return 0. This is due once an epoch while the queue has a backlog.
  *
- * `is_fast` must follow from the configuration, not from lending: a change makes the calendar inexact for a horizon.
+ * `cost` is the queue's time for a byte. `is_fast` must follow from the configuration, not from lending: a change
+ * makes the calendar inexact for a horizon.
  */
-VERIFIED_ONCE int advance(__u32 queue_id, __s64 now, __s64 horizon, __u32 is_fast)
+VERIFIED_ONCE int advance(__u32 queue_id, __s64 now, __s64 horizon, __u32 is_fast, __u64 cost)
 {
 	struct fair_queue *queue = element(&nq_fair_queues, queue_id);
 	struct backlog *backlog = queue ? backlog_of(queue_id, queue) : NULL;
@@ -225,6 +245,8 @@ VERIFIED_ONCE int advance(__u32 queue_id, __s64 now, __s64 horizon, __u32 is_fas
 	if (!queue || !backlog || ONCE(backlog->clock) <= now)
 		return 0;
 	ONCE(queue->is_fast) = is_fast;
+	ONCE(queue->cost) = cost;
+	ONCE(queue->span) = recent_span(horizon);
 	catch_up(queue, backlog, horizon);
 	elapsed = clamp(now - ONCE(queue->updated), 0, horizon);
 
@@ -239,6 +261,6 @@ VERIFIED_ONCE int advance(__u32 queue_id, __s64 now, __s64 horizon, __u32 is_fas
 	sums = serve(queue_id, queue, ONCE(backlog->clock) - now, now + LATE_PERIODS * period_length(queue, horizon));
 
 	/* An average, because a sudden change would leave a gap between the departures of every pod. */
-	ONCE(queue->speed) = average(ONCE(queue->speed), divide_rate(queue, sums, horizon), fraction(elapsed, horizon));
+	ONCE(queue->speed) = average(ONCE(queue->speed), divide_rate(queue, sums), fraction(elapsed, horizon));
 	return 0;
 }

@@ -125,6 +125,7 @@ VERIFIED_ONCE int lend(__u32 point_index, __s64 now)
 		return 0;
 	if (set_rates(point, point_index, policy, headroom_at(point_index, now), now))
 		for (int i = 0; i < LEVELS; i++)
-			advance(level_queue(point_index, i), now, policy->horizon, policy->total >= FAST_RATE);
+			advance(level_queue(point_index, i), now, policy->horizon, policy->total >= FAST_RATE,
+				ONCE(point->cost[i]));
 	return 0;
 }

@@ -235,11 +235,14 @@ struct fair_queue {
 
 	__s64 full_until; /* its calendar has no free time before this */
 
-	/* Private to serve(): sums over the members that are late, and over those that have just finished. */
-	__s64 late_time; /* of their `recent_time` */
-	__s64 finished_time;
-	__s64 finished_weight;
-	__s64 reserved[61];
+	/* Private to advance(). */
+	__u64 cost;
+	__u64 span;            /* over which the members' `recent_time` is measured */
+	__s64 late_time;       /* the sum of the late members' `recent_time` */
+	__s64 kept_time;       /* the part of that which is kept for them */
+	__s64 finished_time;   /* the same sum for the members that have just finished */
+	__s64 finished_weight; /* and their weight */
+	__s64 reserved[58];
 };
 
 /* The departure times that a fair queue has given out: for each period, the end of its taken part. */

@@ -3,15 +3,15 @@
  *
  * shape() is the entry point, at the end of this file. It takes a classified packet through these steps:
  *
- *   1. Once an epoch, recompute the levels' rates and the pods' shares (lending.h, fluid.h).
- *   2. Find the earlier packet that this one must not overtake (follow(), thin.h).
- *   3. Drop the packet if its slot already fills too much of fq (crowding.h).
- *   4. Find its wait, and charge its clocks (admit()). It passes these in order, and leaves at the latest of them:
- *        its rule's maximum, and its pod's limit and packet rate (limits.h)
- *        the limit that its namespace shares (shared_limits.h)
- *        its level (levels.h)
- *   5. Apply the wait: stamp the packet for fq (departure.h), or delay the pod's replies instead (hold.h).
- *   6. Count the packet.
+ *   - Once an epoch, recompute the levels' rates and the pods' shares (lending.h, fluid.h).
+ *   - Find the earlier packet that this one must not overtake (follow(), thin.h).
+ *   - Drop the packet if its slot already fills too much of fq (crowding.h).
+ *   - Find its wait, and charge its clocks (admit()). It passes these in order, and leaves at the latest of them:
+ *       its rule's maximum, and its pod's limit and packet rate (limits.h)
+ *       the limit that its namespace shares (shared_limits.h)
+ *       its level (levels.h)
+ *   - Apply the wait: stamp the packet for fq (departure.h), or delay the pod's replies instead (hold.h).
+ *   - Count the packet.
  */
 #pragma once
 
@@ -38,7 +38,7 @@ static __always_inline bool waits_for(struct packet *packet, __s64 wait)
 	return wait != DROP;
 }
 
-/* Charge the packet to all its clocks and return its delay, or return DROP and charge none.
+/* Charge the packet to all its clocks and return its delay, or return DROP and charge no limit or level.
  *
  * So the limits are only asked at first, and are charged at the end, when nothing can drop the packet any more.
  * Each step is a function that is called from here, because the frames of nested calls may take only 512 bytes together.
@@ -66,18 +66,22 @@ VERIFIED_ONCE __s64 admit(__u32 point_index, PACKET_WORDS)
 		own_wait = pod_wait(point_index, WORDS_OF(packet));
 	if (waits_for(packet, own_wait) && packet->has_level) {
 		__u32 sharer = sharer_of(packet->slot, slot, pod);
+		__s64 shared_backlog;
 
 		/* 3. A greedy pod loses a packet now and then, if a service needs a short queue (early_drops.h). */
 		if (may_drop_early(packet) &&
 		    drops_early(level_queue(point_index, slot->level), sharer, packet->now, packet->bytes))
 			return DROP;
 
-		/* 4. Ask the shared limit for the packet's turn. */
+		/* 4. Ask the shared limit for the packet's turn. Its calendar adds to that wait only in step 6, so the
+		 * level gets a generous estimate. Otherwise it would keep rate for a pod that the shared limit holds back.
+		 */
 		if (slot->is_sharing) {
-			advance_shared(point_index, packet->slot, packet->now);
+			shared_backlog = advance_shared(point_index, packet->slot, packet->now);
 			turn = find_shared_turn(point_index, WORDS_OF(packet));
 			if (!waits_for(packet, turn))
 				return DROP;
+			packet->limit_wait = clamp(2 * shared_backlog, packet->limit_wait, MAX_MIN_WAIT);
 		}
 
 		/* 5. The level is the last that can drop the packet, so it is asked and charged in one step. */
@@ -86,8 +90,10 @@ VERIFIED_ONCE __s64 admit(__u32 point_index, PACKET_WORDS)
 			return DROP;
 
 		/* 6. Charge the shared limit, which gives the packet a departure time from its turn on. */
-		if (slot->is_sharing)
+		if (slot->is_sharing) {
+			packet->limit_wait = min(max(wait, own_wait), MAX_MIN_WAIT);
 			wait = max(wait, take_shared_turn(turn * (1 << POINT_BITS) + point_index, WORDS_OF(packet)));
+		}
 	}
 
 	/* 7. Count whether the pod's limit held the packet back, for `explain`. Then charge the rule and the pod. */
@@ -228,7 +234,7 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 		packet->pod = slot->parent ?: packet->slot;
 		packet->has_level = policy->total && !packet->skips_level;
 
-		/* Steps 1 to 4 of the list at the top. */
+		/* Bring the rates up to date, and find the packet's wait. */
 		if (packet->has_level && is_lending_due(point_index, packet->now))
 			lend(point_index, packet->now);
 		order_wait = follow(skb, packet, queue, domain, direction);
@@ -238,7 +244,7 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 			wait = admit(point_index, WORDS_OF(packet));
 	}
 
-	/* Step 5. A policer has only its drops, so a packet that it admits does not wait. */
+	/* Apply the wait. A policer has only its drops, so a packet that it admits does not wait. */
 	if (wait != DROP && (mode == MODE_EDT || mode == MODE_HOLD)) {
 		__s64 leave = departure(skb, packet, direction, max(wait, order_wait));
 
@@ -255,7 +261,6 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 		wait = 0;
 	}
 
-	/* Step 6. */
 	count(counters, packet->bytes, segments, wait);
 	if (!packet->skips_level)
 		count(&totals->levels[level_index(level)], packet->bytes + packet->added_bytes, segments, wait);

@@ -31,18 +31,21 @@ static __always_inline const struct shared_limit *arrive_shared(struct arrival *
 	return limit;
 }
 
-/* Forgive a slot's shared limit a stale backlog, advance its model if that is due, and return 0. */
-VERIFIED_ONCE int advance_shared(__u32 point_index, __u32 slot, __s64 now)
+/* Forgive a slot's shared limit a stale backlog, advance its model if that is due, and return its backlog. */
+VERIFIED_ONCE __s64 advance_shared(__u32 point_index, __u32 slot, __s64 now)
 {
 	const struct shared_limit *limit = element(&nq_shared, index_of(slot, point_index & 1));
 	const struct policy *policy = element(&nq_policies, point_index);
 	struct fair_queue *queue = limit ? element(&nq_fair_queues, LEVEL_QUEUES + limit->queue) : NULL;
 
-	if (!limit || !policy || !queue || now < ONCE(queue->updated) + EPOCH)
+	if (!limit || !policy || !queue)
 		return 0;
-	forgive(&queue->backlog, now, max(limit->horizon, policy->horizon), limit->cost);
-	return advance(LEVEL_QUEUES + limit->queue, now, max(limit->horizon, policy->horizon),
-		       limit->cost <= cost_of(FAST_RATE));
+	if (now >= ONCE(queue->updated) + EPOCH) {
+		forgive(&queue->backlog, now, max(limit->horizon, policy->horizon), limit->cost);
+		advance(LEVEL_QUEUES + limit->queue, now, max(limit->horizon, policy->horizon),
+			limit->cost <= cost_of(FAST_RATE), limit->cost);
+	}
+	return max(ONCE(queue->backlog.clock) - now, 0);
 }
 
 /* Return a packet's turn in its shared limit. This charges only the budgets for skipping the queue. */

@@ -7,7 +7,7 @@ import pytest
 
 from testbed.bpf.programs import SECOND, G, M, slot
 from testbed.bpf.simulation import FRAME, GSO, ROUND_TRIP_NS
-from tests.kernel.ebpf_path.simulated_node import PODS, SERVICE, simulate
+from tests.kernel.ebpf_path.simulated_node import PODS, SERVICE, share_limit, simulate
 
 
 class Sender(NamedTuple):
@@ -122,3 +122,55 @@ def test_the_worst_known_senders_get_over_half_of_their_due(simulated_path, tota
     """docs/limits.md names them. Each has about as much in flight as it needs on an empty link, and no more."""
     measured = results(simulated_path, total_bps, neighbours, itertools.product([sender], LIMITS))
     assert misses(measured, min_of_due=0.55, min_use=0.93) == {}
+
+
+@pytest.mark.parametrize(
+    ("total_bps", "greedy_packets", "count", "sender", "limit_bps"),
+    [
+        (200 * M, 30, 30, Sender(2, 4000), 4 * M),
+        (200 * M, 30, 20, Sender(2, 4000), 5 * M),
+        (G, 50, 20, Sender(2, 16_000), 25 * M),
+        (10 * G, 345, 20, Sender(4), 250 * M),
+    ],
+    ids=str,
+)
+def test_little_is_kept_for_many_pods_near_their_limits(
+    simulated_path, *, total_bps, greedy_packets, count, sender, limit_bps
+):
+    for pod in PODS[:count]:
+        simulated_path.set_slot(pod, slot(limit_bps=limit_bps))
+    small_bps, use = beside_a_greedy_pod(
+        simulated_path, total_bps, greedy_packets, count=count, sender=sender
+    )
+    assert (small_bps > 0.7 * count * limit_bps, use > 0.93) == (True, True), (small_bps, use)
+
+
+@pytest.mark.parametrize(
+    ("total_bps", "greedy_packets", "count", "sender", "limit_bps"),
+    [
+        (200 * M, 30, 2, Sender(8), 100 * M),
+        (200 * M, 30, 3, Sender(4), 120 * M),
+        (G, 50, 3, Sender(8), 600 * M),
+        (10 * G, 345, 2, Sender(8), 4 * G),
+    ],
+    ids=str,
+)
+def test_pods_get_their_shared_limit_and_nothing_more_is_kept_for_them(
+    simulated_path, *, total_bps, greedy_packets, count, sender, limit_bps
+):
+    share_limit(simulated_path, limit_bps, PODS[:count])
+    small_bps, use = beside_a_greedy_pod(
+        simulated_path, total_bps, greedy_packets, count=count, sender=sender
+    )
+    assert (small_bps > 0.7 * limit_bps, use > 0.95) == (True, True), (small_bps, use)
+
+
+def beside_a_greedy_pod(path, total_bps, greedy_packets, *, count, sender):
+    """Return the rate of several equal pods together, and the level's use."""
+    node = simulate(path, total_bps=total_bps)
+    seconds = CASE_S[total_bps]
+    greedy = node.window(SERVICE, greedy_packets)
+    small = [node.window(pod, sender.packets, sender.size, start_s=seconds / 10) for pod in PODS[:count]]
+    node.run(seconds)
+    small_bps = sum(flow.bps(seconds / 2, seconds) for flow in small)
+    return small_bps, (small_bps + greedy.bps(seconds / 2, seconds)) / total_bps

@@ -115,7 +115,8 @@ def test_a_shaped_connection_does_not_hide_one_that_skips_the_device():
             wait_until(lambda: daemon.verdicts(["web"]) == {"verified"})
             with Streams(rig, {"web": outside(rig)}):
                 wait_until(lambda: "shaping-bypassed" in daemon.problems(), timeout_s=40)
-                assert "podNamespaces" in daemon.problems()["shaping-bypassed"]["hint"]
+                hint = daemon.problems()["shaping-bypassed"]["hint"]
+                assert ("podNamespaces" in hint, "bpfRedirectToPeer" in hint) == (True, True)
 
 
 @measures_skipping

@@ -226,9 +226,10 @@ def _calico_findings(
         yield info(
             "calico-limit-adopted",
             facts.subject,
-            f"netqos applies {winner.source} ({format_bandwidth(winner.result)}) because the pod's interface has no "
-            "Calico limiter with that rate and a short or requested burst that all its packets pass; Calico's burst "
-            "and peak rate do not apply, and traffic within the node is limited only with limits.withinNode",
+            f"netqos applies {winner.source} ({format_bandwidth(winner.result)}), because the pod's interface has no "
+            "Calico limiter with that rate and a short or requested burst, or because Calico's eBPF mode lets ingress "
+            "skip it; Calico's burst and peak rate do not apply, and traffic within the node is limited only with "
+            "limits.withinNode",
         )
 
 

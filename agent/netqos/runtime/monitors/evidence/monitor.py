@@ -245,7 +245,12 @@ class EvidenceMonitor(Monitor):
                 verdicts[pod.uid, track.direction] = report.of_track(track, self._programs.problems, nics)
         self.verdicts = verdicts
         self.findings = report.findings(
-            self._tracks, composition.pods, choice, nics, shared_nics=self._shared_nics(reading)
+            self._tracks,
+            composition.pods,
+            choice,
+            nics,
+            shared_nics=self._shared_nics(reading),
+            pod_network=composition.desired.pod_network,
         )
         self.findings += report.within_node_findings(composition.desired, self._skipped_at_s, choice)
 

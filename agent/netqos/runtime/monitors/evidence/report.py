@@ -14,6 +14,7 @@ from netqos.model.health import Finding, warning
 from netqos.model.ids import PodUid
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction
+from netqos.model.pod_networks import CALICO_EBPF
 from netqos.runtime.backends.choice import EBPF, Choice
 from netqos.runtime.monitors.evidence.tracks import Cause, Track
 from netqos.status.findings.repeats import listed, merge_subjects
@@ -70,6 +71,7 @@ def findings(
     other_nics: str,
     *,
     shared_nics: str = "",
+    pod_network: str = "",
 ) -> tuple[Finding, ...]:
     """Return the warning for the bypassed pods, if there are any.
 
@@ -92,7 +94,15 @@ def findings(
         "shaping-bypassed",
         subjects.pop() if len(subjects) == 1 else f"{len(subjects)} pods",
         f"traffic with other machines bypasses shaping, so levels and limits miss some or all of the {traffic}",
-        hint="; ".join(_hints({track.cause for _pod, track in bypassed}, choice, other_nics, shared_nics)),
+        hint="; ".join(
+            _hints(
+                {track.cause for _pod, track in bypassed},
+                choice,
+                other_nics,
+                shared_nics,
+                pod_network=pod_network,
+            )
+        ),
     )
     return (finding,)
 
@@ -114,14 +124,18 @@ def within_node_findings(
     finding = warning(
         WITHIN_NODE_NOT_LIMITED,
         "pods",
-        f"the CNI hands packets to {listed(names)} past the host-side device, so limits.withinNode applies neither "
+        f"the CNI has lately handed packets to {listed(names)} past the host-side device, so limits.withinNode applies neither "
         "the sender's nor the receiver's limit to such traffic between pods",
-        hint="; ".join(_hints({Cause.SKIPPED}, choice, other_nics="", shared_nics="")),
+        hint="; ".join(
+            _hints({Cause.SKIPPED}, choice, other_nics="", shared_nics="", pod_network=desired.pod_network)
+        ),
     )
     return (finding,)
 
 
-def _hints(causes: set[Cause], choice: Choice, other_nics: str, shared_nics: str) -> Iterator[str]:
+def _hints(
+    causes: set[Cause], choice: Choice, other_nics: str, shared_nics: str, *, pod_network: str
+) -> Iterator[str]:
     if Cause.UPLINK in causes and shared_nics:
         yield f"another VLAN or subinterface shares the uplink's wire, so set node.uplinks: [{shared_nics}]"
     if Cause.OTHER_NIC in causes:
@@ -133,5 +147,7 @@ def _hints(causes: set[Cause], choice: Choice, other_nics: str, shared_nics: str
             yield f"try the ebpf backend with `backends: [ebpf]` (auto chose {choice.reason})"
     if Cause.SKIPPED in causes:
         yield "set backendOptions.ebpf.podNamespaces to the folder of the pods' namespaces, usually /run/netns"
+        if pod_network == CALICO_EBPF:
+            yield "or set bpfRedirectToPeer: Disabled in Calico's FelixConfiguration, which needs no CAP_SYS_ADMIN"
     if Cause.UPLINK in causes:
         yield "check node.uplinks, and run `netqosctl doctor` to find flowtables and redirects"
