@@ -4,6 +4,7 @@ A move happens at some moment between two readings, so a gap has a shortest and 
 reading every 0.05 s, a gap of 2 s is only known to lie between 1.95 and 2.05 s.
 
 A gap below `QUICK_S` is *quick*. A *jump* is a large move after a longer gap, as a driver's timer causes it.
+Only iavf is known to refresh, so refreshes can hide no more than its period. A gap within that period is *short*.
 Every function takes the recent gaps, with the oldest first.
 """
 
@@ -11,8 +12,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from statistics import median_low
 from typing import Final, NamedTuple
+
+MAX_PERIOD_S: Final = 12.0
+SHORT_S: Final = 2.2
+"""iavf's period, with a late timer."""
 
 QUICK_S: Final = 0.4
 PROOF_GAPS: Final = 3
@@ -21,20 +25,18 @@ PROOF_GAPS: Final = 3
 MIN_BUSY_BYTES: Final = 20_000
 """Smaller moves distort no rate that matters, and are not worth frequent readings."""
 
+MIN_LOAD_BPS: Final = 1_000_000
+"""A lower rate is no reason to doubt a counter that has proved live."""
+
 _RECENT_GAPS: Final = 8
 _MAX_UNCERTAINTY_S: Final = 0.3
 _MAX_REFRESH_RATIO: Final = 2
 """A refresh shows about the same rate as the jumps. A live counter's burst is far above its mean since the last one."""
 
-_REGULAR_GAPS: Final = 6
-"""This many of the recent gaps have a timer's full period if `ethtool -S` runs every 5 s."""
-
-_MAX_STEADY_RATIO: Final = 1.1
 _MOST: Final = 0.75
-"""A gap with this part of a period, or of the highest rate, counts as a full one."""
+"""A gap with this part of a period, or of another gap's rate, counts as a full one."""
 
 _OVERDUE_PERIODS: Final = 1.1
-_ASSUMED_PERIOD_S: Final = 2.0
 _CERTAIN_GAPS: Final = 4
 """Refreshes could have shortened all of fewer gaps. Until then, a move is awaited for at least iavf's period."""
 
@@ -93,25 +95,23 @@ def prove_live(gaps: Sequence[Gap]) -> bool:
     return gaps[-1].longest_s < QUICK_S and _unexplained_quick_gaps(gaps[-_RECENT_GAPS:]) >= PROOF_GAPS
 
 
+def show_load(gaps: Sequence[Gap], count: int = PROOF_GAPS) -> bool:
+    """Check whether the last `count` gaps are short and carry a load. Rare bursts, such as scrapes, are no load."""
+    return all(gap.shortest_s <= SHORT_S and gap.least_link_bps >= MIN_LOAD_BPS for gap in gaps[-count:])
+
+
 def show_timer(gaps: Sequence[Gap]) -> bool:
-    """Check whether the counter jumps at a fixed period or, as frequent refreshes hide that, at a steady rate."""
+    """Check whether a load shows only in jumps and refreshes. Refreshes make the gaps irregular."""
     recent = gaps[-_RECENT_GAPS:]
-    jumps = [gap for gap in recent if gap.is_jump]
-    if len(jumps) < _RECENT_GAPS // 2 or _unexplained_quick_gaps(recent):
-        return False
-    longest_still_s = max(gap.shortest_s for gap in recent)
-    if sum(jump.longest_s >= longest_still_s for jump in jumps) >= _REGULAR_GAPS:
-        return True
-    steady_bps = max(gap.least_link_bps for gap in recent) / _MAX_STEADY_RATIO
-    is_steady = all(8 * gap.link_bytes >= steady_bps * gap.shortest_s for gap in recent)
-    return is_steady and len(recent) == _RECENT_GAPS
+    has_jumps = sum(gap.is_jump for gap in recent) >= _RECENT_GAPS // 2
+    return has_jumps and show_load(gaps, _RECENT_GAPS) and not _unexplained_quick_gaps(recent)
 
 
 def overdue_s(gaps: Sequence[Gap]) -> float:
     """Return the time from which a counter without a further move has no traffic."""
     busy = _busy(gaps)
-    least_period_s = _ASSUMED_PERIOD_S if len(busy) < _CERTAIN_GAPS else 0
-    return gaps[-1].end.latest_s + _OVERDUE_PERIODS * max(_period_s(busy), least_period_s)
+    least_wait_s = SHORT_S if len(_short_lengths_s(busy)) < _CERTAIN_GAPS else 0
+    return gaps[-1].end.latest_s + max(_OVERDUE_PERIODS * _period_s(busy), least_wait_s)
 
 
 def last_period(gaps: Sequence[Gap]) -> Period | None:
@@ -136,16 +136,29 @@ def _unexplained_quick_gaps(gaps: Sequence[Gap]) -> int:
 
 
 def _busy(gaps: Sequence[Gap]) -> list[Gap]:
-    return [gap for gap in gaps if gap.longest_s >= QUICK_S and gap.link_bytes >= MIN_BUSY_BYTES]
+    """Return the gaps that tell of the period. One that is too long for any timer counts only for lack of others."""
+    busy = [gap for gap in gaps if gap.longest_s >= QUICK_S and gap.link_bytes >= MIN_BUSY_BYTES]
+    return [gap for gap in busy if gap.longest_s <= MAX_PERIOD_S] or busy
 
 
 def _period_s(busy: Sequence[Gap]) -> float:
-    """Estimate the timer's period. Refreshes shorten gaps. Pauses lengthen them, but also lower their rate."""
+    """Estimate the timer's period. Refreshes shorten gaps. Pauses lengthen them, but also change their rate."""
     if not busy:
         return 0
-    highest_bps = max(gap.least_link_bps for gap in busy)
-    unpaused_s = max(gap.longest_s for gap in busy if gap.least_link_bps >= _MOST * highest_bps)
-    return max(unpaused_s, median_low(gap.longest_s for gap in busy))
+    fastest = max(busy[-_CERTAIN_GAPS:], key=lambda gap: gap.least_link_bps)
+    unpaused_s = min(_longest_like(fastest, busy), _longest_like(busy[-1], busy))
+    # Under a varying load, only gaps that a refresh has shortened may have those rates. So every short gap counts.
+    return max([unpaused_s, *_short_lengths_s(busy)])
+
+
+def _short_lengths_s(gaps: Sequence[Gap]) -> list[float]:
+    return [gap.longest_s for gap in gaps if gap.longest_s <= SHORT_S]
+
+
+def _longest_like(model: Gap, gaps: Sequence[Gap]) -> float:
+    """Return the length of the longest gap with about the rate of `model`."""
+    bps = model.least_link_bps
+    return max(gap.longest_s for gap in gaps if _MOST * bps <= gap.least_link_bps <= bps / _MOST)
 
 
 def _spans(gaps: Sequence[Gap]) -> Iterator[Gap]:

@@ -18,11 +18,12 @@ Only this module decides which `State` a counter has. `netqos.model.counter_gaps
     IDLE            UNKNOWN   makes a large move; to SLOW if it has had a miss before
     UNKNOWN, SLOW   IDLE      has made no large move for `MAX_PERIOD_S`
     any             LIVE      moves in quick succession, and refreshes do not explain that
-    any             SLOW      jumps like a timer for six to eight gaps
+    any             SLOW      shows a load only in jumps and refreshes, for eight gaps
     IDLE, UNKNOWN   SLOW      has a miss; from IDLE only at the first of a series
     LIVE            UNKNOWN   has a large miss right after it kept up with the traffic
 
-In a *miss*, the counter stands still although a `Comparison` shows traffic. A pause alone never ends LIVE.
+In a *miss*, the counter stands still although a `Comparison` shows traffic. A *load* has at least `MIN_LOAD_BPS`
+in every gap, and no gap above `SHORT_S`. So rare or small bursts neither end LIVE nor cause frequent readings.
 """
 
 from __future__ import annotations
@@ -33,12 +34,12 @@ from collections import deque
 from typing import Final, NamedTuple
 
 from netqos.model import counter_gaps
-from netqos.model.counter_gaps import MIN_BUSY_BYTES, QUICK_S, Gap, Moment, Period
+from netqos.model.counter_gaps import MIN_BUSY_BYTES, MIN_LOAD_BPS, QUICK_S, SHORT_S, Gap, Moment, Period
 
 POLL_S: Final = 0.05
 """How often to read a counter while it `needs_polling`."""
 
-MAX_PERIOD_S: Final = 12.0
+MAX_PERIOD_S: Final = counter_gaps.MAX_PERIOD_S
 """A counter that stands still for longer has no traffic. The slowest known timer is 10 s."""
 
 PROOF_READINGS: Final = counter_gaps.PROOF_GAPS + 1
@@ -46,6 +47,9 @@ PROOF_READINGS: Final = counter_gaps.PROOF_GAPS + 1
 
 _PROOF_LASTS_S: Final = 60.0
 """Rare readings never see a slow counter stand still, so a live one has to repeat its proof this often."""
+
+_MIN_BUSY_BYTES_AFTER_PROOF: Final = MIN_LOAD_BPS * SHORT_S / 8
+"""A counter that has lost LIVE to regular bursts must become IDLE when only small ones remain."""
 
 _BEHIND_FRACTION: Final = 0.5
 """Below this fraction of the own count, missing headers do not explain a counter."""
@@ -118,6 +122,8 @@ class CounterRate:
         self._overdue_s = math.inf
         self._read_s = 0.0
         self._busy_s = -math.inf
+        self._loaded_s = -math.inf
+        self._min_busy_bytes: float = MIN_BUSY_BYTES
         self._missed_s = -math.inf
         self._proved_s = -math.inf
         self._kept_up = False
@@ -131,8 +137,8 @@ class CounterRate:
         """
         last = self._count or count
         self.increase = Count(count.bytes - last.bytes, count.packets - last.packets)
-        is_busy = abs(self.increase.bytes) >= MIN_BUSY_BYTES
-        if is_busy:
+        moved_bytes = abs(self.increase.bytes)
+        if moved_bytes >= self._min_busy_bytes:
             self._busy_s = at_s
         if self.increase.bytes < 0:  # the driver has reset the counter
             self.increase = Count(0, 0)
@@ -144,15 +150,16 @@ class CounterRate:
         if comparison.is_behind:
             self._note_lag(at_s, comparison)
         self._note_traffic(at_s)
-        self._kept_up = is_busy and not comparison.is_behind
+        self._kept_up = moved_bytes >= MIN_BUSY_BYTES and not comparison.is_behind
         self._count = count
         self._read_s = at_s
 
     @property
     def needs_polling(self) -> bool:
         """Whether to read the counter every `POLL_S`: it has traffic, and no recent proof of being live."""
-        is_proved = self.state is State.LIVE and self._read_s - self._proved_s <= _PROOF_LASTS_S
-        return not is_proved and self._read_s - self._busy_s <= MAX_PERIOD_S
+        if self.state is not State.LIVE:
+            return self._read_s - self._busy_s <= MAX_PERIOD_S
+        return self._read_s - self._loaded_s <= SHORT_S and self._read_s - self._proved_s > _PROOF_LASTS_S
 
     def between_moves(self) -> Rate | None:
         """Return the rate of the last period, or a rate of 0 once the next move is overdue.
@@ -195,11 +202,14 @@ class CounterRate:
         size, packets = self.increase
         self._gaps.append(Gap(previous, move, size, packets, link_bytes=size + opposite_bytes))
         gaps = list(self._gaps)
+        if counter_gaps.show_load(gaps):
+            self._loaded_s = move.latest_s
         if counter_gaps.prove_live(gaps):
             self.state = State.LIVE
             self._proved_s = move.latest_s
+            self._min_busy_bytes = _MIN_BUSY_BYTES_AFTER_PROOF
             self._missed_s = -math.inf
-        elif gaps[-1].shortest_s <= MAX_PERIOD_S and counter_gaps.show_timer(gaps):
+        elif counter_gaps.show_timer(gaps):
             self.state = State.SLOW
         if self.state is not State.LIVE:
             self._period = counter_gaps.last_period(gaps)
@@ -208,9 +218,12 @@ class CounterRate:
     def _note_lag(self, at_s: float, comparison: Comparison) -> None:
         """Note that the devices are behind. Traffic that bypasses a silent uplink causes an endless series of that."""
         is_miss = not self.increase.bytes
+        if is_miss:  # bursts do not explain this
+            self._min_busy_bytes = MIN_BUSY_BYTES
         if self.state is State.LIVE:
             if is_miss and self._kept_up and comparison.own_bytes >= MIN_BUSY_BYTES:
                 self.state = State.UNKNOWN
+                self._busy_s = at_s
                 self._gaps.clear()
         elif at_s - self._missed_s <= MAX_PERIOD_S:
             self._missed_s = at_s

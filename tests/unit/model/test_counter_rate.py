@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from netqos.model.counter_rate import POLL_S, Count, CounterRate
+from netqos.model.counter_rate import POLL_S, Comparison, Count, CounterRate, State
 from testbed.nic_counters.drivers import BNXT, IAVF, IDPF, VETH
 
 BPS = 600e6
@@ -143,3 +143,84 @@ def test_a_live_counter_whose_bursts_looked_like_a_timer_is_live_again_with_its_
     assert max(rate for at_s, rate in measured.items() if 10 < at_s < 20) < 0.03
     assert [rate for at_s, rate in measured.items() if 20.8 < at_s < 21.5] == pytest.approx([1] * 14)
     assert max(after(21.6, measured)) == 0
+
+
+@pytest.mark.parametrize("driver", [BNXT, IAVF], ids=str)
+@pytest.mark.parametrize("every_s", [6, 10, 30])
+@pytest.mark.parametrize(("burst_s", "load"), [(0.013, 1), (1, 0.05)], ids=["small bursts", "large bursts"])
+def test_earlier_pauses_are_not_taken_for_the_period(driver, every_s, burst_s, load):
+    start_s = 8 * every_s + 4
+    stop_s = start_s + 8
+
+    def busy_s(at_s):
+        return burst_s * min(at_s // every_s, 8) + load * min(max(0, at_s - start_s), 8)
+
+    measured = rates(driver, polls(stop_s + 10), busy_s)
+    loaded = [rate for at_s, rate in measured.items() if start_s + 2.1 * driver.period_s < at_s < stop_s]
+    assert loaded == pytest.approx([load] * len(loaded), rel=0.1)
+    assert max(after(stop_s + 2.2 * driver.period_s, measured)) == 0
+
+
+def follow_every_second(bytes_at, *, end_s):
+    """Read once a second, or every `POLL_S` on request. Return the counter's state by the time of each reading."""
+    counter = CounterRate()
+    states = {}
+    for step, at_s in enumerate(polls(end_s)):
+        if counter.needs_polling or step % round(1 / POLL_S) == 0:
+            counter.add(at_s, Count(round(bytes_at(at_s)), 0))
+            states[at_s] = counter.state
+    return states
+
+
+@pytest.mark.parametrize(
+    ("size", "every_s", "trickle_bytes_per_s"),
+    [(30_000, 10, 0), (30_000, 1, 0), (10_000_000, 5, 0), (1_000_000, 10, 200)],
+)
+def test_scrapes_leave_a_live_counter_live_without_further_readings(size, every_s, trickle_bytes_per_s):
+    def bytes_at(at_s):
+        return min(at_s, 5) * BPS / 8 + at_s // every_s * size + at_s // 1 * trickle_bytes_per_s
+
+    states = after(20, follow_every_second(bytes_at, end_s=200))
+    assert states == [State.LIVE] * 180
+
+
+def test_small_scrapes_need_no_further_readings_after_bursts_that_looked_like_a_timer():
+    def bytes_at(at_s):
+        return min(at_s, 5) * BPS / 8 + min(at_s // 2, 20) * 10_000_000 + at_s // 10 * 30_000
+
+    states = follow_every_second(bytes_at, end_s=200)
+    assert State.SLOW in states.values()
+    assert after(60, states) == [State.IDLE] * 140
+
+
+@timers
+@pytest.mark.parametrize("agent_s", [0.7, 1.5, 2.5, 3, 4.5])
+def test_a_timer_is_found_under_any_monitoring_agent_and_a_varying_load(agent_s, restarts):
+    generator = random.Random(1)
+    loads = [generator.uniform(0.4, 0.9) for _ in range(60)]
+    refreshes_s = [*polls(5), *(5.3 + number * agent_s for number in range(170))]
+
+    def busy_s(at_s):
+        whole, rest_s = divmod(at_s, 2)
+        return 2 * sum(loads[: int(whole)]) + rest_s * loads[int(whole)]
+
+    driver = IAVF._replace(refreshes_s=refreshes_s, restarts=restarts)
+    measured = after(25, rates(driver, polls(120), busy_s))
+    assert 0.35 < min(measured) < max(measured) < 0.95
+
+
+def test_rare_bursts_soon_show_as_their_mean_again_after_a_job():
+    measured = after(55, rates(IAVF, polls(100), lambda at_s: min(at_s, 6) + at_s // 10 * 0.1))
+    assert measured == pytest.approx([0.01] * len(measured), rel=0.03)
+
+
+def test_misses_keep_a_counter_slow_at_a_low_rate_although_it_once_looked_live():
+    driver = IAVF._replace(refreshes_s=polls(1))
+    counter = CounterRate()
+    last_bytes = 0
+    for at_s in polls(60):
+        size = round(driver.updated_s(at_s) * 50_000)
+        own_bytes = 25_000 if 2.9 < at_s < 3.2 else 2500
+        counter.add(at_s, Count(size, 0), Comparison(own_bytes, size - last_bytes))
+        last_bytes = size
+        assert at_s < 4 or counter.state is State.SLOW
