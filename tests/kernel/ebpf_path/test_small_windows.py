@@ -1,4 +1,4 @@
-"""A pod with little in flight gets its due beside greedy pods, which hold the departure times of the next 20 ms or more."""
+"""A pod with little in flight gets its due beside greedy pods, which hold the next departure times."""
 
 import itertools
 from typing import NamedTuple

@@ -124,8 +124,8 @@ def within_node_findings(
     finding = warning(
         WITHIN_NODE_NOT_LIMITED,
         "pods",
-        f"the CNI has lately handed packets to {listed(names)} past the host-side device, so limits.withinNode applies neither "
-        "the sender's nor the receiver's limit to such traffic between pods",
+        f"the CNI has lately handed packets to {listed(names)} past the host-side device, so limits.withinNode "
+        "applies neither the sender's nor the receiver's limit to such traffic between pods",
         hint="; ".join(
             _hints({Cause.SKIPPED}, choice, other_nics="", shared_nics="", pod_network=desired.pod_network)
         ),
