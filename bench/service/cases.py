@@ -22,6 +22,7 @@ from bench.service.shapers import (
     TBF,
     TC,
     UNSHAPED,
+    WITHOUT_WINDOWS,
     at_commit,
     missing,
 )
@@ -75,9 +76,12 @@ def service(options: Options) -> list[Figure]:
 def _cases() -> Iterator[Case]:
     for line_bps, congestion in product((200 * M, 1000 * M), congestions()):
         for load, shaper in product(
-            latency.loads(line_bps, congestion), (UNSHAPED, STOCK, STATIC, CAKE, ONE_TIN, *BACKENDS)
+            latency.loads(line_bps, congestion),
+            (UNSHAPED, STOCK, STATIC, CAKE, ONE_TIN, *BACKENDS, *WITHOUT_WINDOWS),
         ):
             if shaper == STOCK and not load.job.is_upload:  # its ingress is unshaped
+                continue
+            if shaper in WITHOUT_WINDOWS and load.job.is_upload:
                 continue
             use_percent = 78 if congestion == "bbr" and load.job.object_bytes else 85
             targets = {latency.added_p95(latency.SMALL_READ): at_most(5), latency.USE: at_least(use_percent)}
