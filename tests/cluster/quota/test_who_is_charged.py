@@ -1,4 +1,4 @@
-"""`quota --workloads`, and the warnings on lowering a bound or withdrawing a grant, against the real controller."""
+"""`quota --workloads`, and the warnings on setting a bound or withdrawing a grant, against the real controller."""
 
 import json
 import os
@@ -6,10 +6,10 @@ import os
 import pytest
 
 from netqos.cli.kubectl.main import main
-from netqos.cluster.model.keys import GROUP_ANNOTATION, PROTECTED_TAINT
+from netqos.cluster.model.keys import GROUP, GROUP_ANNOTATION, PROTECTED_TAINT, VERSION
 from testbed.apiserver.kube import pods_path
 from testbed.cluster.objects import deployment, deployments_path, pod
-from testbed.cluster.plane import QUOTAS
+from testbed.cluster.plane import PROJECTS, QUOTAS
 from testbed.cluster.quotas import becomes, tenant
 from testbed.conda.programs import program
 from tests.cluster.quota.sequences import generated
@@ -71,6 +71,69 @@ def test_the_list_and_the_warnings_name_the_workloads(plane, objects, monkeypatc
     lines = warnings("networkproject", project, {"grants": withdrawn}).splitlines()
     assert [line.split()[1] for line in lines] == [f"spec.grants.{field}:" for field in withdrawn]
     assert all(line.endswith(f"{bare} (1 pod)") for line in lines)
+
+
+def dry_run_warnings(plane, kind, name, spec):
+    """Return the warnings for creating or changing an object."""
+    body = {"apiVersion": f"{GROUP}/{VERSION}", "kind": kind, "metadata": {"name": name}, "spec": spec}
+    flags = ("--server-side", "--force-conflicts", "--dry-run=server", "--filename=-")
+    return plane.kubectl("apply", *flags, stdin=json.dumps(body)).stderr
+
+
+def test_a_first_domain_below_its_use_warns(plane, objects):
+    rack = objects.unique("rack")
+    namespace = objects.namespace()
+    objects.node(rack, bandwidth="10G", labels={"rack": rack})
+    objects.api.create(pods_path(namespace), pod("web", egress="300M", nodeName=rack))
+
+    def warnings(egress, nodes):
+        spec = {"nodeSelector": {"matchLabels": {"rack": rack}}, "capacity": {"egress": egress}}
+        return dry_run_warnings(plane, "NetworkDomain", rack, spec | {"maxNodes": nodes})
+
+    becomes(
+        lambda: warnings("200M", 1),
+        "Warning: spec.capacity.egress: 200M is below the 300M in use; running pods stay, but no further claim "
+        f"fits: Pod {namespace}/web (300M)\n",
+        timeout_s=20,
+    )
+    assert "spec.maxNodes: 0 is below" in warnings("300M", 0)
+    assert warnings("300M", 1) == ""
+
+
+@pytest.mark.parametrize("scope", ["Shared", "Project"])
+def test_a_newly_bound_quota_below_its_use_warns(plane, objects, scope):
+    project, large, late = map(objects.unique, ("team", "large", "late"))
+    neighbour = tenant(objects, {"egress": "200M"}, scope=scope)
+    objects.api.create(neighbour.pods, pod("other", egress="100M"))
+    objects.quota(large, {"egress": "300M"}, scope=scope)
+    objects.project(project)
+    namespace = objects.namespace(project)
+    objects.api.create(pods_path(namespace), pod("web", egress="300M"))
+    web = f"Pod {namespace}/web (300M)"
+    own_use = "300M in use" if scope == "Shared" else f"300M that NetworkProject {project} uses"
+    all_use = "400M in use" if scope == "Shared" else own_use
+    users = f"{web}, Pod {neighbour.namespace}/other (100M)" if scope == "Shared" else web
+
+    def bind(quota, **spec):
+        return dry_run_warnings(plane, "NetworkProject", project, {"grants": {"quotas": [quota]}, **spec})
+
+    becomes(
+        lambda: bind(neighbour.quota),
+        f"Warning: NetworkQuota {neighbour.quota}: spec.hard.egress: 200M is below the {all_use}; "
+        f"running pods stay, but nothing may grow: {users}\n",
+        timeout_s=20,
+    )
+    assert bind(large) == ""
+
+    # A quota that is created after the project names it is newly bound too. One that stays bound is not.
+    objects.api.patch(f"{PROJECTS}/{project}", {"spec": {"grants": {"quotas": [late, neighbour.quota]}}})
+
+    def create_late(egress):
+        return dry_run_warnings(plane, "NetworkQuota", late, {"scope": scope, "hard": {"egress": egress}})
+
+    becomes(lambda: f"spec.hard.egress: 200M is below the {own_use}" in create_late("200M"), True)
+    assert create_late("300M") == ""
+    assert bind(neighbour.quota, defaults={"ingress": "1G"}) == ""
 
 
 def test_a_raised_default_names_the_operator_whose_pods_cannot_restart(plane, objects):

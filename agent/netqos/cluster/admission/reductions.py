@@ -1,4 +1,4 @@
-"""Warn when a write lowers a quota or a domain below its use, or keeps live pods from being replaced.
+"""Warn when a write puts a quota or a domain below its use, or keeps live pods from being replaced.
 
 Such a write is allowed, and running pods stay. The warnings need no write, so a dry run has them too.
 """
@@ -6,7 +6,7 @@ Such a write is allowed, and running pods stay. The warnings need no write, so a
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -29,7 +29,7 @@ from netqos.cluster.model.resources import DOMAINS, PROJECTS, QUOTAS, Ref
 from netqos.cluster.model.review import UPDATE, Review
 from netqos.cluster.placement.room import capacity_of, counted_bps
 from netqos.cluster.quota.charges import group_of
-from netqos.cluster.quota.payers import Payer, payers_of
+from netqos.cluster.quota.payers import Payer, payers_in, payers_of
 from netqos.cluster.quota.project_quotas import members, missing_limits, quotas_of
 from netqos.cluster.quota.restarts import Overrun, operators_pods, overruns, stranded
 from netqos.cluster.state.context import Context
@@ -47,16 +47,16 @@ def reduction_warnings(review: Review, context: Context) -> Iterator[str]:
     """Yield the warnings for a review of any of the controller's own kinds."""
     is_update = review.operation == UPDATE
     if review.is_for(QUOTAS):
-        if is_update:
-            yield from _quota_warnings(parse_quota(review.old), parse_quota(review.new), context)
+        yield from _quota_warnings(parse_quota(review.old), parse_quota(review.new), context)
         yield from _new_key_warnings(parse_quota(review.old), parse_quota(review.new), context)
-    elif review.is_for(DOMAINS) and is_update:
+    elif review.is_for(DOMAINS):
         yield from _domain_warnings(parse_domain(review.old), parse_domain(review.new), context.view)
     elif review.is_for(PROJECTS) and (new := parse_project(review.new).spec):
         old = parse_project(review.old).spec if is_update else None
         for cause, is_stopped in (*_lacking_grants(old, new), *_new_demands(old, new, context.view)):
             yield from _stop_warning(review.name, cause, is_stopped, context)
         if old != new:
+            yield from _binding_warnings(review, context)
             yield from _restart_warnings(review, context)
 
 
@@ -86,25 +86,54 @@ def _quota_warnings(old: Quota, new: Quota, context: Context) -> Iterator[str]:
     for payer in payers_of(view, new.name, options.exempt_namespaces):
         payers[payer.project if new.spec.scope == "Project" else ""].append(payer)
     for project, ledger in sorted(ledgers.items()):
-        used = add_up(payer.amounts for payer in payers[project]) + ledger.elsewhere(options.cluster_name)
-        user = f"that NetworkProject {project} uses" if project else "in use"
-        for key, most in lowered.items():
-            if used[key] > most:
-                largest = _first(
-                    {payer.ref: payer.amounts[key] for payer in payers[project]}, format_bandwidth
-                )
-                yield (
-                    f"spec.hard.{key}: {format_bandwidth(most)} is below the {format_bandwidth(used[key])} {user}; "
-                    f"running pods stay, but nothing may grow{largest}"
-                )
-                yield from _not_replaced(
-                    f"spec.hard.{key}: {format_bandwidth(most)} leaves no room to restart",
-                    Counter(
-                        payer.operator for payer in payers[project] if payer.operator and payer.amounts[key]
-                    ),
-                )
+        for key, warning in _below_use(lowered, payers[project], ledger, context, project=project).items():
+            yield warning
+            yield from _not_replaced(
+                f"spec.hard.{key}: {format_bandwidth(lowered[key])} leaves no room to restart",
+                Counter(payer.operator for payer in payers[project] if payer.operator and payer.amounts[key]),
+            )
     projects = {payer.project for listed in payers.values() for payer in listed if payer.operator}
     yield from _earlier_default_warnings(new.name, new.spec, projects, context)
+
+
+def _binding_warnings(review: Review, context: Context) -> Iterator[str]:
+    """Warn of each quota that a project newly binds, and that is then below its use."""
+    view = context.view
+    project = parse_project(review.new)
+    old = quotas_of(context, parse_project(review.old))
+    new = quotas_of(context, project)
+    were_bound = {(quota.name, quota.group) for quota in old.bound} if old else set()
+    for quota in new.bound if new else ():
+        if (quota.name, quota.group) in were_bound:
+            continue
+        payers = [
+            payer
+            for namespace in _namespaces(project.name, context)
+            for payer in payers_in(view, namespace, project, quota.name)
+        ]
+        if not quota.is_per_project:
+            stored = payers_of(view, quota.name, context.options.exempt_namespaces)
+            payers += [payer for payer in stored if payer.project != project.name]
+        sole_user = project.name if quota.is_per_project else ""
+        warnings = _below_use(quota.spec.hard, payers, quota.ledger.watched(), context, project=sole_user)
+        yield from (f"NetworkQuota {quota.name}: {warning}" for warning in warnings.values())
+
+
+def _below_use(
+    hard: Mapping[str, int], payers: Sequence[Payer], ledger: Ledger, context: Context, *, project: str
+) -> dict[str, str]:
+    """Return a warning for each key of a quota that is below its use. `project` is empty for a shared quota."""
+    used = add_up(payer.amounts for payer in payers) + ledger.elsewhere(context.options.cluster_name)
+    user = f"that NetworkProject {project} uses" if project else "in use"
+    warnings = {}
+    for key, most in sorted(hard.items()):
+        if used[key] > most:
+            largest = _first({payer.ref: payer.amounts[key] for payer in payers}, format_bandwidth)
+            warnings[key] = (
+                f"spec.hard.{key}: {format_bandwidth(most)} is below the {format_bandwidth(used[key])} {user}; "
+                f"running pods stay, but nothing may grow{largest}"
+            )
+    return warnings
 
 
 def _earlier_default_warnings(
