@@ -28,7 +28,7 @@ from bench.agent_cost.status_cost import status_cost
 from bench.agent_cost.streams import streams
 from bench.cluster.expander import cluster_expander
 from bench.cluster.placement import cluster_placement, cluster_writes
-from bench.cluster.quota import cluster_quota
+from bench.cluster.quota import cluster_quota, cluster_refusals
 from bench.cluster.reviews import cluster_reviews
 from bench.cluster.scale import cluster_scale
 from bench.compare import command as comparison
@@ -116,6 +116,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "cluster-reviews": cluster_reviews,
     "cluster-expander": cluster_expander,
     "cluster-quota": cluster_quota,
+    "cluster-refusals": cluster_refusals,
     "cluster-placement": cluster_placement,
     "cluster-writes": cluster_writes,
     "cluster-scale": cluster_scale,
