@@ -50,11 +50,14 @@ MAX_RESERVATIONS = 2000
 CREATION = "0"
 """The version in the key of a reservation for a new object."""
 
-NO_ROOM = "has no room"
-"""The words that mark a refusal by a limit."""
-
 HOLDER = "clusterUID"
 """The field of a cluster's entry in `observed` that identifies the cluster to which the name belongs."""
+
+
+class NoRoom(str):
+    """A refusal by a limit of a quota or a domain."""
+
+    __slots__ = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -237,7 +240,7 @@ class Ledger:
         ]
 
 
-def check(limits: Limits, *, asked: Amounts, used: Amounts) -> str | None:
+def check(limits: Limits, *, asked: Amounts, used: Amounts) -> NoRoom | None:
     """Return why growth passes a limit, or None. Resources that do not grow are not judged."""
     for title, bounds in limits.items():
         short = [
@@ -247,7 +250,7 @@ def check(limits: Limits, *, asked: Amounts, used: Amounts) -> str | None:
             if asked[name] > 0 and used[name] + asked[name] > hard
         ]
         if short:
-            return f"{title} {NO_ROOM} for {'; '.join(short)}"
+            return NoRoom(f"{title} has no room for {'; '.join(short)}")
     return None
 
 

@@ -9,6 +9,7 @@ import asyncio
 import functools
 import time
 from collections import Counter
+from contextlib import ExitStack
 
 from netqos.cluster.api.client import ApiError
 from netqos.cluster.ledgers.ledger import Amounts
@@ -46,6 +47,10 @@ class DomainGuard:
         self._context = context
         self._view = context.view
         self._batch_s = 0.0
+        self._rooms = Rooms(context.view)
+        self._rooms.follow(
+            ExitStack()
+        )  # For the life of the process, so that a count revisits only changed nodes.
 
     async def bind(self, review: Review) -> str | None:
         """Return the refusal of a Binding, or None after reserving its pod's claim. The scheduler retries."""
@@ -127,7 +132,7 @@ class DomainGuard:
         ]
 
     def _count(self, name: str) -> Amounts:
-        return Rooms(self._view).domain_usage(name)
+        return self._rooms.domain_usage(name)
 
     async def _pod(self, namespace: str, metadata: Json) -> Pod | None:
         """Look up a Binding's pod, which the scheduler may have seen before this replica."""

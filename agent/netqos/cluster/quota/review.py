@@ -9,11 +9,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from netqos.cluster.api.client import ApiError
-from netqos.cluster.ledgers.ledger import NO_ROOM
+from netqos.cluster.ledgers.ledger import NoRoom
 from netqos.cluster.ledgers.writer import PATIENCE_S, Growth, LedgerRef
 from netqos.cluster.model.kinds import parse_project
 from netqos.cluster.model.records import Pod
-from netqos.cluster.model.resources import PROJECTS, QUOTAS
+from netqos.cluster.model.resources import PROJECTS
 from netqos.cluster.model.review import EXCEEDED, Review, Temporary
 from netqos.cluster.quota.attempts import OUTDATED, Attempt, reservation_key
 from netqos.cluster.quota.changes import Change, gains_charge, measure, measure_defaults
@@ -25,7 +25,7 @@ from netqos.cluster.quota.pending import PendingPods
 from netqos.cluster.quota.project_quotas import BoundQuota, ProjectQuotas, count_ledger, quotas_of
 from netqos.cluster.quota.unread_kinds import kinds_barred_from_growth, refuse_barred, refuse_defaults
 from netqos.cluster.quota.waking import check_waking
-from netqos.cluster.quota.writes import Refusal, Write, read_write, refuse, wait_until
+from netqos.cluster.quota.writes import Refusal, Write, is_standalone, read_write, refuse, wait_until
 from netqos.cluster.state.context import Context
 
 _QUOTA_LAG_S = 0.2
@@ -33,6 +33,12 @@ _QUOTA_LAG_S = 0.2
 
 _VIEW_LAG_S = 0.5
 """The same for an owner, a pod or a deletion that the writer may have seen before this replica."""
+
+_SHORT_LAG_S = 0.1
+"""The same for the end of a pod, if the controller and the API server keep up. Every refusal for lack of room waits."""
+
+_LAG_PER_ROUND_TRIP = 5
+"""A slow answer from a ledger shows that they do not. The wait is then this many times as long as the answer took."""
 
 _SHARE_S = 3.0
 """How long a write waits for others that use the same charge, before it is charged in full."""
@@ -59,7 +65,7 @@ class QuotaGate:
         self._context = context
         self._in_domains = in_domains
         self._pending = PendingPods(context.view)
-        self._freed_room = FreedRoom(context.options.cluster_name)
+        self._freed_room = FreedRoom(context.view, context.options.cluster_name)
 
     async def review(self, review: Review, warn: Callable[[str], None]) -> str | None:
         """Return the refusal of a request, or None after reserving its growth. `warn` receives any warning."""
@@ -111,7 +117,7 @@ class QuotaGate:
             return await self._judge_for_controller(attempt, write, remeasure, deadline_s)
         if (expired := check_start(write.new, quotas, time.time())) and gains_charge(context, write, quotas):
             return expired
-        return await self._judge_for_tenant(attempt, remeasure, deadline_s)
+        return await self._judge_for_tenant(attempt, write, remeasure, deadline_s)
 
     async def _judge_for_controller(
         self, attempt: Attempt, write: Write, remeasure: Callable[[], Change], deadline_s: float
@@ -128,7 +134,7 @@ class QuotaGate:
         return refusal
 
     async def _judge_for_tenant(
-        self, attempt: Attempt, remeasure: Callable[[], Change], deadline_s: float
+        self, attempt: Attempt, write: Write, remeasure: Callable[[], Change], deadline_s: float
     ) -> _Outcome:
         """Reserve a write, and measure it again if the view was behind."""
         end_s = min(time.monotonic() + _SHARE_S, deadline_s - _SHARE_S)
@@ -138,8 +144,12 @@ class QuotaGate:
             refusal = await self._reserve(attempt, change, deadline_s, is_outdated)
             if refusal == OUTDATED:
                 await asyncio.sleep(_SHARE_POLL_S)
-            elif not isinstance(refusal, Shortage) or not await _was_view_behind(refusal, is_outdated):
+            elif not isinstance(refusal, Shortage):
                 return refusal
+            else:
+                lag_s = refusal.lag_s if is_standalone(self._context.view, write) else _VIEW_LAG_S
+                if not await _was_view_behind(refusal, is_outdated, lag_s):
+                    return refusal
             if time.monotonic() >= end_s:
                 return await self._reserve(attempt, remeasure().unshared(), deadline_s)
 
@@ -156,21 +166,22 @@ class QuotaGate:
         in_quotas = self._in_quotas(attempt, change, is_outdated)
         in_domains = self._in_domains(review) if self._in_domains else ()
         growths = in_quotas + [replace(growth, reserve=attempt.reserve_in_domain) for growth in in_domains]
-        statuses = watched_statuses(in_quotas)
+        statuses = watched_statuses(growths)
+        start_s = time.monotonic()
         refusal = (
             await self._context.ledgers.reserve(growths, review, deadline_s=deadline_s) if growths else None
         )
-        if refusal is None or NO_ROOM not in refusal:
+        if not isinstance(refusal, NoRoom):
             return refusal
         note = f" ({change.note})" if change.note else ""
-        message = f"{refusal}{note}; claim less bandwidth, or ask an administrator for more"
         now_s = time.monotonic()
-        if not refusal.startswith(QUOTAS.kind):
-            return Shortage(
-                message=message, refused_s=now_s
-            )  # A domain's count would walk the whole cluster.
+        lag_s = max(_SHORT_LAG_S, _LAG_PER_ROUND_TRIP * (now_s - start_s))
         return Shortage(
-            message=f"{EXCEEDED}: {message}", refused_s=now_s, growths=in_quotas, statuses=statuses
+            message=f"{EXCEEDED}: {refusal}{note}; claim less bandwidth, or ask an administrator for more",
+            refused_s=now_s,
+            lag_s=min(lag_s, _VIEW_LAG_S),
+            growths=growths,
+            statuses=statuses,
         )
 
     def _quotas(self, review: Review) -> ProjectQuotas | None:
@@ -209,11 +220,9 @@ class QuotaGate:
         ]
 
 
-async def _was_view_behind(shortage: Shortage, is_outdated: Callable[[], bool]) -> bool:
+async def _was_view_behind(shortage: Shortage, is_outdated: Callable[[], bool], lag_s: float) -> bool:
     """Wait for the view to change a refused write's growth. Return False as soon as there is room anyway."""
-    return (
-        await wait_until(lambda: shortage.is_over() or is_outdated(), _VIEW_LAG_S) and not shortage.is_over()
-    )
+    return await wait_until(lambda: shortage.is_over() or is_outdated(), lag_s) and not shortage.is_over()
 
 
 def _differs(remeasure: Callable[[], Change], growth: Charge) -> bool:

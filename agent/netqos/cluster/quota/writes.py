@@ -11,7 +11,7 @@ from netqos.cluster.api.client import ApiError
 from netqos.cluster.model.documents import count
 from netqos.cluster.model.owners import Record
 from netqos.cluster.model.records import is_finished, parse_pod
-from netqos.cluster.model.resources import HPAS, PODS, Resource
+from netqos.cluster.model.resources import HPAS, JOBS, PODS, Resource
 from netqos.cluster.model.review import Review, unchecked
 from netqos.cluster.model.workloads import (
     Autoscaler,
@@ -24,6 +24,7 @@ from netqos.cluster.quota.charges import charge_of
 from netqos.cluster.quota.lifetime import check_expiry, check_expiry_move
 from netqos.cluster.quota.project_quotas import ProjectQuotas
 from netqos.cluster.state.context import Context
+from netqos.cluster.state.view import View
 
 _READ_S = 3.0
 _OWNER_LAG_S = 2.0
@@ -59,6 +60,24 @@ async def read_write(context: Context, review: Review, quotas: ProjectQuotas) ->
     if kind is not None and review.subresource == "scale":
         return await _of_scale(context, review, kind)
     return None if kind is None or review.subresource else await _of_workload(context, review, kind, quotas)
+
+
+def is_standalone(view: View, write: Write) -> bool:
+    """Return whether a write creates an object that neither has a charged owner nor is made to adopt others.
+
+    A workflow engine's pods and Jobs are such objects. A Job has a selector, but one that Kubernetes generates.
+    """
+    new = write.new
+    is_adopter = isinstance(new, Workload) and new.selector is not None and new.resource != JOBS
+    return write.old is None and not is_adopter and not _has_watched_owner(view, new)
+
+
+def _has_watched_owner(view: View, record: Record) -> bool:
+    owner = record.owner
+    if owner is None:
+        return False
+    group = owner.api_version.rpartition("/")[0]
+    return any(kind.resource.group == group and kind.resource.kind in {owner.kind, ""} for kind in view.kinds)
 
 
 async def wait_until(is_done: Callable[[], bool], timeout_s: float) -> bool:
@@ -124,12 +143,9 @@ async def _checked(context: Context, review: Review, quotas: ProjectQuotas, writ
     """Find out whether a controller writes for an owner, and judge the expiry of any other write."""
     view, new, old = context.view, write.new, write.old
     is_trusted = context.options.is_trusted(review.user)
-    if is_trusted and (owner := new.owner) and not view.never_listed_kind_of(new):
-        group = owner.api_version.rpartition("/")[0]
-        if any(
-            kind.resource.group == group and kind.resource.kind in {owner.kind, ""} for kind in view.kinds
-        ):
-            await wait_until(lambda: view.workload(owner.uid) is not None, _OWNER_LAG_S)
+    owner = new.owner
+    if is_trusted and owner and _has_watched_owner(view, new) and not view.never_listed_kind_of(new):
+        await wait_until(lambda: view.workload(owner.uid) is not None, _OWNER_LAG_S)
     is_child = view.top_owner(new) is not None
     # The garbage collector orphans the children of an owner that it may have removed already.
     is_orphaned = old is not None and old.owner is not None and new.owner is None

@@ -11,10 +11,11 @@ import pytest
 
 from netqos.cluster.model.resources import DOMAINS, PROJECTS
 from netqos.cluster.placement.guard import DomainGuard
+from netqos.cluster.placement.room import Rooms
 from netqos.cluster.quota import review
 from testbed.apiserver.client import ApiError
 from testbed.cluster.quotas import refusal
-from tests.cluster.quota.sequences import KINDS, workload
+from tests.cluster.quota.sequences import KINDS, generated, workload
 from tests.unit.cluster.quota.steps import add_rack, create, limits, path
 
 ENDED = {"status": {"phase": "Succeeded"}}
@@ -44,13 +45,15 @@ def play(cluster, *timeline):
     return cluster.run(start_all())
 
 
-def submit(cluster, name, *, kind="Pod", mbps=100, replica=1):
+def submit(cluster, name, *, kind="Pod", mbps=100, replica=1, **fields):
     """Return a step that creates an object, and gives `admitted` or the refusal."""
 
     async def step():
         collection = KINDS[kind].path(namespace="shop")
         try:
-            await cluster.create_through(cluster.replicas[replica], collection, workload(kind, name, 1, mbps))
+            await cluster.create_through(
+                cluster.replicas[replica], collection, workload(kind, name, 1, mbps, **fields)
+            )
         except ApiError as problem:
             return str(problem)
         return "admitted"
@@ -123,11 +126,91 @@ def test_a_stream_of_true_refusals_is_cheap(full, monkeypatch, *, count_s, most_
     assert full.now_s - last_s <= most_wait_s
 
 
-@pytest.mark.parametrize("rack_mbps", [100, 1000], ids=["full", "free"])
-def test_no_refusal_counts_a_domain(full, monkeypatch, rack_mbps):
-    add_rack(full, rack_mbps)
-    used = {"egress": "100M"}
-    full.edit(DOMAINS.path("rack"), {"status": {"used": {"default": used}, "total": used}})
+@pytest.mark.parametrize("kind", ["Pod", "Job"])
+@pytest.mark.parametrize("is_owned", [False, True], ids=["labelled", "owned by an operator"])
+def test_waiting_tasks_are_refused_quickly_at_a_quiet_quota(full, kind, is_owned):
+    body = workload(kind, "task", 1, 100, labels={"run": "nightly"})
+    if kind == "Job":
+        body["spec"]["selector"] = {"matchLabels": {"batch.kubernetes.io/controller-uid": "generated"}}
+    for _ in range(20):
+        start_s = full.now_s
+        collection = KINDS[kind].path(namespace="shop")
+        assert "has no room" in refusal(full.create, collection, generated(body) if is_owned else body)
+        assert full.now_s - start_s < 0.15
+
+
+def test_a_successor_is_not_judged_by_the_count_for_an_earlier_refusal(full):
+    end = partial(full.edit, path("Pod", "a"), ENDED)
+    early, _, successor, _ = play(
+        full, (0, submit(full, "early")), (0.12, end), (0.13, submit(full, "next")), (1, full.leader.run_once)
+    )
+    assert "has no room" in early
+    assert successor == "admitted"
+
+
+@pytest.mark.parametrize(("read_s", "lag_s"), [(0, 0.09), (0.1, 0.45)], ids=["idle", "loaded"])
+def test_a_successor_may_come_before_the_watch_has_the_end_of_its_predecessor(full, read_s, lag_s):
+    hub = full.replicas[1].context.hub
+
+    async def read_slowly(path, *, read=hub.get, **_):
+        await asyncio.sleep(read_s)
+        return await read(path)
+
+    hub.get = read_slowly
+    with full.lagging():
+        full.edit(path("Pod", "a"), ENDED)
+        answer, *_ = play(full, (0, submit(full, "next")), (lag_s, full.catch_up), (1, full.leader.run_once))
+    assert answer == "admitted"
+
+
+def test_an_owner_waits_longer_for_the_orphans_that_it_will_adopt(simulate):
+    cluster = simulate(100, has_virtual_time=True)
+    with cluster.lagging():
+        create(cluster, "Pod", "db-0", 1, 100, labels={"app": "db"})
+        owner = submit(cluster, "db", kind="StatefulSet", replica=0)
+        assert play(cluster, (0, owner), (0.4, cluster.catch_up))[0] == "admitted"
+
+
+def count_rack(cluster):
+    """Store the usage of the rack, as the leader's loop for domains does."""
+    used = {"egress": str(Rooms(cluster.context.view).domain_usage("rack")["egress"])}
+    cluster.edit(
+        DOMAINS.path("rack"), {"status": {"used": {"default": used}, "total": used, "reserved": None}}
+    )
+
+
+@pytest.fixture(params=["no quota", "free quota", "full quota"])
+def full_rack(simulate, request):
+    """A domain of 100M with the pod a."""
+    cluster = simulate(100 if request.param == "full quota" else 10_000, replicas=2, has_virtual_time=True)
+    if request.param == "no quota":
+        cluster.edit(PROJECTS.path("shop"), {"spec": {"grants": {"quotas": []}}})
+    add_rack(cluster, 100)
+    create(cluster, "Pod", "a", 1, 100, nodeName="node")
+    cluster.resync()
+    count_rack(cluster)
+    return cluster
+
+
+def test_one_of_the_successors_in_a_full_domain_gets_the_room(full_rack):
+    rivals = [(0, submit(full_rack, f"next-{n}", replica=n % 2, nodeName="node")) for n in range(6)]
+    recounts = [(0.9, full_rack.leader.run_once), (1, partial(count_rack, full_rack))]
+    with full_rack.lagging():
+        full_rack.edit(path("Pod", "a"), ENDED)
+        answers = play(full_rack, *rivals, (0.05, full_rack.catch_up), *recounts)
+    assert answers.count("admitted") == 1
+
+
+def test_a_full_domain_refuses_quickly_with_the_words_of_a_quota(full_rack):
+    start_s = full_rack.now_s
+    message = refusal(create, full_rack, "Pod", "more", 1, 100, nodeName="node")
+    assert 'is forbidden: exceeded quota: NetworkDomain "rack"' in message
+    assert full_rack.now_s - start_s < 0.15
+
+
+def test_a_domain_with_room_is_not_counted(full, monkeypatch):
+    add_rack(full, 1000)
+    count_rack(full)
     full.edit(path("Pod", "a"), ENDED)
     monkeypatch.setattr(DomainGuard, "_count", count := Mock())
     seconds_to_refuse(full, nodeName="node")
