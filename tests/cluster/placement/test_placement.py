@@ -112,6 +112,36 @@ def test_a_node_of_unknown_capacity_takes_any_pod_and_loses_its_startup_taint(pl
     assert '"10Gbps"' in api.get("/api/v1/events", **about_node)["items"][0]["message"]
 
 
+def test_a_node_offers_nothing_until_the_cloud_controller_has_initialized_it(plane, objects):
+    api = objects.api
+    namespace = objects.namespace()
+    pods = pods_path(namespace)
+    instance_type = objects.unique("type")
+    labels = {"node.kubernetes.io/instance-type": instance_type}
+    objects.policy(instance_type, labels, nodeSLO={"systemStrategy": {"totalNetworkBandwidth": "1G"}})
+    node = f"{instance_type}-new"
+    control = f"{instance_type}-control"
+    uninitialized = {"key": "node.cloudprovider.kubernetes.io/uninitialized", "effect": "NoSchedule"}
+    objects.node(node, taints=[uninitialized, {"key": STARTUP_TAINT, "effect": "NoSchedule"}])
+    objects.node(control, taints=[{"key": "other", "effect": "NoSchedule"}])
+    becomes(lambda: None in (offer(api, node), offer(api, control)), False)
+    assert (offer(api, node), offer(api, control)) == (0, 10**9)
+    about_node = {"fieldSelector": f"involvedObject.name={node}"}
+    becomes(
+        lambda: {event["reason"] for event in api.get("/api/v1/events", **about_node)["items"]},
+        {"AwaitingReport"},
+    )
+
+    plane.start_scheduler()
+    becomes(lambda: MBPS.tx in str(api.create(pods, pod("probe", egress="1M"), dryRun="All")), True)
+    for number in range(5):
+        api.create(pods, pod(f"web{number}", egress="600M", nodeSelector=labels))
+    _, startup = api.get(f"{NODES}/{node}")["spec"]["taints"]
+    api.patch(f"{NODES}/{node}", {"metadata": {"labels": labels}, "spec": {"taints": [startup]}})
+    becomes(lambda: Counter(map(outcome, objects.pods(namespace))), {instance_type: 1, "insufficient": 4})
+    assert offer(api, node) == 1000
+
+
 def test_claims_that_bypass_the_scheduler_need_room_in_the_domain(objects):
     api, pods = objects.api, pods_path(objects.namespace())
     name, nodes = rack(objects, "1500M", bandwidth="1G", maxNodes=1)

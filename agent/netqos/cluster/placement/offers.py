@@ -38,6 +38,14 @@ _AWAITING_REPORT = (
     f"or until the node is {REPORT_WAIT_S / 60:g} minutes old"
 )
 
+_UNINITIALIZED_TAINT = "node.cloudprovider.kubernetes.io/uninitialized"
+"""The cloud controller lifts this taint when it adds the labels that select a node's pool, policy and domains."""
+
+_AWAITING_CLOUD = (
+    "the node takes no pod that requests bandwidth until the cloud controller has initialized it "
+    f"and lifted the taint {_UNINITIALIZED_TAINT}"
+)
+
 _PERIOD_S = 300.0
 _RETRY_S = 2.0
 _GAP_S = 1.0
@@ -87,7 +95,9 @@ class Offers:
         settled = []
         is_awaiting = False
         for node in self._view.nodes.values():
-            if self.awaits_report(node):
+            if self._awaits_cloud(node):
+                self._context.events.emit(node.ref, "AwaitingReport", _AWAITING_CLOUD)
+            elif self.awaits_report(node):
                 self._context.events.emit(node.ref, "AwaitingReport", _AWAITING_REPORT)
                 is_awaiting = True
             else:
@@ -107,7 +117,7 @@ class Offers:
 
     def desired(self, node: Node) -> PerDirection[int] | None:
         """Return the offer that a node should have, or None to leave it without one."""
-        if self.awaits_report(node):
+        if self._is_starting(node):
             return self._rooms.requested(node)
         if self._view.placement.mode is Mode.OFF and node.capacity_mbps == NO_LIMITS:
             # Only pods from before the mode was off can need an offer.
@@ -120,15 +130,23 @@ class Offers:
 
         A pool's total does not end the wait, because the agent may follow a NodeSLO's lower one.
         """
-        context = self._context
         return (
-            context.settings.kubernetes.publish_load
+            self._context.settings.kubernetes.publish_load
             and abs(time.time() - node.created_s) < REPORT_WAIT_S  # the API server's clock may be ahead
-            and context.options.is_enforcing
-            and self._view.placement.mode is not Mode.OFF
+            and self._is_placing()
             and self._view.loads.get(node.name) is None
             and not all(self._view.stated_bps(node)[direction] for direction in Direction)
         )
+
+    def _awaits_cloud(self, node: Node) -> bool:
+        return self._is_placing() and any(taint.key == _UNINITIALIZED_TAINT for taint in node.taints)
+
+    def _is_starting(self, node: Node) -> bool:
+        """Return whether a node offers nothing and has the startup taint, because its total is not known yet."""
+        return self._awaits_cloud(node) or self.awaits_report(node)
+
+    def _is_placing(self) -> bool:
+        return self._context.options.is_enforcing and self._view.placement.mode is not Mode.OFF
 
     def due(self, now_s: float) -> list[Node]:
         """Return the nodes to write now."""
@@ -136,7 +154,7 @@ class Offers:
         nodes = [
             node
             for node in self._view.nodes.values()
-            if _has_startup_taint(node) != self.awaits_report(node) or not self._is_published(node)
+            if _has_startup_taint(node) != self._is_starting(node) or not self._is_published(node)
         ]
         since_s = {node.name: self._outdated_s.get(node.name, now_s) for node in nodes}
         self._outdated_s = {
@@ -151,11 +169,7 @@ class Offers:
 
         The binding guard protects the domains meanwhile. Nothing but the offer protects the node itself.
         """
-        if (
-            _has_startup_taint(node)
-            or self.awaits_report(node)
-            or node.capacity_mbps != node.allocatable_mbps
-        ):
+        if _has_startup_taint(node) or self._is_starting(node) or node.capacity_mbps != node.allocatable_mbps:
             return False
         requested = self._rooms.requested(node)
         offer = self._rooms.offer(node)
@@ -208,15 +222,15 @@ class Offers:
 
     async def _write(self, node: Node) -> bool:
         offer = self.desired(node)
-        is_awaiting = self.awaits_report(node)
+        is_starting = self._is_starting(node)
         try:
             if offer is not None and not self._is_published(node):
                 if not self._view.pods.is_fresh and not self._is_short(node):
                     return False  # The node may have pods that the view lacks.
                 await self._patch(node, offer)
-            if is_awaiting != _has_startup_taint(node):
+            if is_starting != _has_startup_taint(node):
                 await self._change_taints(
-                    node, _taint_addition(node) if is_awaiting else _taint_removal(node)
+                    node, _taint_addition(node) if is_starting else _taint_removal(node)
                 )
         except ApiError as problem:
             if problem.code != HTTPStatus.NOT_FOUND:
