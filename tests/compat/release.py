@@ -71,6 +71,8 @@ BEFORE_SINGLE_TOTALS = RELEASES[8]
 """0.8.0, the last release that needs `tx` and `rx` in a total."""
 BEFORE_BATCH_PODS = RELEASES[8]
 """0.8.0, the last release that rejects `policy.batchPods`."""
+BEFORE_RESERVED_PODS = RELEASES[8]
+"""0.8.0, the last release whose expander does not list the pods of a reservation."""
 
 
 def each_of(releases):

@@ -5,56 +5,18 @@ from __future__ import annotations
 import grpc
 import pytest
 
-from testbed.apiserver.kube import NODES, pods_path
-from testbed.cluster.autoscaler import NEW, OLD, authority, best_options, encode_request, encoded
-from testbed.cluster.objects import pod
+from testbed.apiserver.kube import NODES
+from testbed.cluster.autoscaler import NEW, OLD, authority, best_options
 from testbed.cluster.plane import DOMAINS
 from testbed.waiting import wait_until
+from tests.cluster.expander.zones import Zones
 
 CAPACITY_QUOTAS = "/apis/autoscaling.x-k8s.io/v1beta1/capacityquotas"
 VALID = {"status": {"conditions": [{"type": "Valid", "status": "True"}]}}
 
 
-class Zones:
-    """Domains with one node each. A zone's node is also the template of the node group of the same name."""
-
-    def __init__(self, objects, controllers):
-        self.objects, self.plane, self.replicas = objects, objects.plane, controllers.replicas
-        self.namespace = objects.namespace()
-        self.templates = {}
-
-    def add(self, **spec):
-        name = self.objects.unique("zone")
-        self.objects.domain(name, {"zone": name}, **spec)
-        self.templates[name] = encoded(self.plane, f"{NODES}/{self.grow(name, total=1)}")
-        return name
-
-    def grow(self, zone, *, total):
-        node = self.objects.unique(zone)
-        self.objects.node(node, bandwidth="10G", labels={"zone": zone})
-        wait_until(lambda: self.status(zone).get("total", {}).get("nodes") == str(total))
-        return node
-
-    def status(self, zone):
-        return self.plane.api.get(f"{DOMAINS}/{zone}").get("status", {})
-
-    def reserved(self, zone):
-        return sorted(scale_up["nodes"] for scale_up in self.status(zone).get("scaleUps", {}).values())
-
-    def pending(self, **fields):
-        name = self.objects.unique("pod")
-        self.plane.api.create(pods_path(self.namespace), pod(name, **fields))
-        return [encoded(self.plane, pods_path(self.namespace, name))]
-
-    def ask(self, counts, pods, *, replica=0, numbers=NEW):
-        request = encode_request(
-            [(zone, count, pods) for zone, count in counts.items()], self.templates, numbers
-        )
-        return best_options(self.replicas[replica].expander_port, authority(self.plane), request)
-
-
 def test_full_and_congested_domains_get_no_nodes(own_controllers, objects, plane):
-    zones = Zones(objects, own_controllers.start("--expander-listen={expander}"))
+    zones = Zones(objects, own_controllers.start("--expander-listen={expander}").replicas)
     small, large = zones.add(capacity={"egress": "1G"}), zones.add(capacity={"egress": "2G"})
     zones.pending(egress="1500M", nodeName=zones.grow(large, total=2))
     wait_until(lambda: zones.status(large)["used"]["default"].get("egress") == "1500M")
@@ -121,7 +83,7 @@ def check_capacity_quotas(zones, objects, plane):
 
 def test_only_the_controllers_own_capacity_quotas_are_repaired_and_deleted(own_controllers, objects, plane):
     objects.custom_kind("autoscaling.x-k8s.io/v1beta1", "CapacityQuota", scope="Cluster")
-    zones = Zones(objects, own_controllers.start("--expander-listen={expander}", replicas=1))
+    zones = Zones(objects, own_controllers.start("--expander-listen={expander}", replicas=1).replicas)
     foreign_spec = {"selector": {"matchLabels": {"x": "y"}}, "limits": {"resources": {"nodes": 99, "cpu": 7}}}
 
     def create(name, **metadata):

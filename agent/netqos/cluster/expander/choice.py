@@ -16,8 +16,9 @@ class DomainState:
     """The room in a NetworkDomain. A limit that the domain does not set is infinite.
 
     `nodes` counts the existing nodes. `reserved` counts those expected, and `reserved_bps` the claims of the pods
-    that wait for them, both by `Option.pods_key`. `is_capped` is set if a CapacityQuota makes the autoscaler itself
-    stay within `max_nodes`.
+    that wait for them, both by the reservation's key. They leave out the request's own pods, and `released` has the
+    keys under which those were reserved. `is_capped` is set if a CapacityQuota makes the autoscaler itself stay within
+    `max_nodes`.
     """
 
     name: str
@@ -27,16 +28,18 @@ class DomainState:
     nodes: int
     reserved: Mapping[str, int]
     reserved_bps: Mapping[str, PerDirection[int]] = field(default_factory=dict)
+    released: frozenset[str] = frozenset()
     is_congested: bool = False
     is_capped: bool = False
 
-    def taken(self, key: str) -> int:
-        """Count the existing and expected nodes, except those that were reserved for the same pods."""
-        return self.nodes + sum(count for other, count in self.reserved.items() if other != key)
+    @property
+    def taken(self) -> int:
+        """The number of existing and expected nodes."""
+        return self.nodes + sum(self.reserved.values())
 
-    def free_bps(self, key: str, direction: Direction) -> float:
-        """Return the room that the reservations for other pods leave."""
-        reserved = sum(claims[direction] for other, claims in self.reserved_bps.items() if other != key)
+    def free_bps(self, direction: Direction) -> float:
+        """Return the room that the reservations leave."""
+        reserved = sum(claims[direction] for claims in self.reserved_bps.values())
         return max(0, self.room_bps[direction] - reserved)
 
 
@@ -82,13 +85,10 @@ def rank(options: Iterable[Option], domains: Sequence[DomainState]) -> tuple[lis
 
 
 def _drop(option: Option, domains: Sequence[DomainState]) -> Drop | None:
-    key = option.pods_key
     pods = sum(option.claims_bps.values())
-    count = min(
-        [option.count, *(domain.max_nodes - domain.taken(key) for domain in domains if domain.is_capped)]
-    )
+    count = min([option.count, *(domain.max_nodes - domain.taken for domain in domains if domain.is_capped)])
     for index, domain in enumerate(domains):
-        taken = domain.taken(key)
+        taken = domain.taken
         fitting, _ = _fill(option, domains[: index + 1])
         if domain.is_congested:
             reason = "the domain is congested"
@@ -108,7 +108,7 @@ def _drop(option: Option, domains: Sequence[DomainState]) -> Drop | None:
 def _fill(option: Option, domains: Sequence[DomainState]) -> tuple[int, PerDirection[int]]:
     """Return how many of an option's pods fit into all the domains, the smallest first, and their claims."""
     free_bps = {
-        direction: min((domain.free_bps(option.pods_key, direction) for domain in domains), default=math.inf)
+        direction: min((domain.free_bps(direction) for domain in domains), default=math.inf)
         for direction in Direction
     }
     bounded = [direction for direction in Direction if free_bps[direction] < math.inf]
@@ -131,13 +131,13 @@ def _choice(options: Sequence[Option], domains: Sequence[DomainState]) -> Choice
     whole = [option for option in options if _fill(option, domains)[0] == sum(option.claims_bps.values())]
     options = whole or options
     largest = max(options, key=lambda option: (option.count, option.pods_key))
-    key = largest.pods_key
-    count = min([largest.count, *(domain.max_nodes - domain.taken(key) for domain in domains)])
-    _, claims_bps = _fill(largest, domains)
+    count = min([largest.count, *(domain.max_nodes - domain.taken for domain in domains)])
+    filled_bps = [_fill(option, domains)[1] for option in options]
+    claims_bps = PerDirection(tx=max(bps.tx for bps in filled_bps), rx=max(bps.rx for bps in filled_bps))
     return Choice(
         options=options,
         domains=domains,
-        key=key,
+        key=largest.pods_key,
         count=int(count),
         claims_bps=claims_bps,
         fits_whole=bool(whole),
@@ -147,19 +147,16 @@ def _choice(options: Sequence[Option], domains: Sequence[DomainState]) -> Choice
 def _room(choice: Choice) -> tuple[float, ...]:
     """Order choices by bandwidth in the directions that the pods claim, then by free nodes, then by fewest nodes.
 
-    A choice that holds the reservation comes first, so that a repeated request reserves in no second domain.
+    A choice that held the reservation for the same pods comes first, so that a repeated request gets the same answer.
     Those that fit whole come next.
     """
     claims = [claim for option in choice.options for claim in option.claims_bps]
     claimed = [direction for direction in Direction if any(claim[direction] for claim in claims)]
     domains = choice.domains
-    key = choice.key
     return (
-        sum(key in domain.reserved for domain in domains),
+        sum(choice.key in domain.released for domain in domains),
         choice.fits_whole,
-        min(
-            (domain.free_bps(key, direction) for domain in domains for direction in claimed), default=math.inf
-        ),
-        min((domain.max_nodes - domain.taken(key) for domain in domains), default=math.inf),
-        -sum(domain.taken(key) for domain in domains),
+        min((domain.free_bps(direction) for domain in domains for direction in claimed), default=math.inf),
+        min((domain.max_nodes - domain.taken for domain in domains), default=math.inf),
+        -sum(domain.taken for domain in domains),
     )

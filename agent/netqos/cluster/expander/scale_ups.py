@@ -2,13 +2,13 @@
 
 An entry's `target` is the domain's size once this and all earlier scale-ups are complete, so the entries are used up
 in order as nodes join. The autoscaler may split the nodes over the groups that it offered, so `amongTarget` is the
-same figure for all their domains together, which are named in `among`.
+same figure for all their domains together, which are named in `among`. `pods` lists the pods that the nodes are for.
 """
 
 from __future__ import annotations
 
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -16,7 +16,8 @@ from http import HTTPStatus
 
 from netqos.cluster.api.client import ApiError, Client
 from netqos.cluster.api.store import Trigger
-from netqos.cluster.ledgers.ledger import Amounts, format_amounts, parse_amounts
+from netqos.cluster.expander.pod_sets import PodSet, format_pods
+from netqos.cluster.ledgers.ledger import format_amounts, parse_amounts
 from netqos.cluster.model.documents import Json, count, format_time, mapping, parse_time, sequence, text
 from netqos.cluster.model.keys import STARTUP_TAINT
 from netqos.cluster.model.kinds import Domain
@@ -49,9 +50,13 @@ class Size:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Expected:
-    """The rest of a scale-up: the nodes that have not joined, and the claims of the pods that cannot be bound yet."""
+    """The rest of a scale-up: the nodes that have not joined, and the claims of the pods that cannot be bound yet.
+
+    `unstarted` also counts the nodes that have joined but take no pods yet.
+    """
 
     nodes: int
+    unstarted: int
     claims_bps: PerDirection[int]
 
 
@@ -92,13 +97,17 @@ def expected(domain: Domain, census: Census) -> dict[str, Expected]:
     return {key: rest for key, rest in rests.items() if rest is not None}
 
 
+def among(entry: object, domain: str) -> list[str]:
+    """Return the domains over which the autoscaler may split the nodes of an entry of `domain`."""
+    return [name for name in sequence(entry, "among") if isinstance(name, str)] or [domain]
+
+
 def _rest(entry: object, domain: str, census: Census) -> Expected | None:
     nodes = count(entry, "nodes") or 0
     target = count(entry, "target") or 0
-    among = [name for name in sequence(entry, "among") if isinstance(name, str)] or [domain]
     among_target = count(entry, "amongTarget") or target
     own = census.size([domain])
-    joint = census.size(among)
+    joint = census.size(among(entry, domain))
     absent = min(nodes, target - own.nodes, among_target - joint.nodes)
     unstarted = min(nodes, target - own.started, among_target - joint.started)
     if 0 < absent < nodes and census.now_s - joint.newest_s > QUIET_S:
@@ -107,11 +116,22 @@ def _rest(entry: object, domain: str, census: Census) -> Expected | None:
         return None
     claims = parse_amounts(mapping(entry, "claims"))
     claims_bps = PerDirection(tx=claims["egress"], rx=claims["ingress"])
-    return Expected(nodes=max(0, absent), claims_bps=claims_bps.map(lambda bps: bps * unstarted // nodes))
+    return Expected(
+        nodes=max(0, absent),
+        unstarted=unstarted,
+        claims_bps=claims_bps.map(lambda bps: bps * unstarted // nodes),
+    )
 
 
 def new_entry(
-    *, nodes: int, target: int, among: Collection[str], among_target: int, claims: Amounts, now_s: float
+    *,
+    nodes: int,
+    target: int,
+    among: Collection[str],
+    among_target: int,
+    claims_bps: PerDirection[int],
+    pods: PodSet,
+    now_s: float,
 ) -> Json:
     """Build an entry. It names every field, because it is merged into an earlier one for the same pods."""
     return {
@@ -119,9 +139,17 @@ def new_entry(
         "target": target,
         "among": sorted(among),
         "amongTarget": among_target,
-        "claims": {"egress": "0", "ingress": "0"} | format_amounts(claims),
+        "claims": format_claims(claims_bps),
         "until": format_time(now_s + LIFETIME_S),
+        **format_pods(pods),
     }
+
+
+def format_claims(claims_bps: PerDirection[int]) -> Json:
+    """Return the `claims` of an entry, with both directions."""
+    return {"egress": "0", "ingress": "0"} | format_amounts(
+        Counter(egress=claims_bps.tx, ingress=claims_bps.rx)
+    )
 
 
 async def write(client: Client, domain: Domain, entries: Mapping[str, Json | None]) -> None:

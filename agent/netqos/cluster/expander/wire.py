@@ -18,6 +18,9 @@ from typing import Any
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.message import DecodeError
 
+from netqos.cluster.expander import pod_sets
+from netqos.cluster.expander.pod_sets import PodSet
+from netqos.cluster.ledgers.ledger import version_number
 from netqos.cluster.model.claims import claim_of
 from netqos.errors import Rejected
 from netqos.model.levels import PerDirection
@@ -46,6 +49,7 @@ _SCHEMA = {
         ("string", "name", 1),
         ("string", "namespace", 3),
         ("string", "uid", 5),
+        ("string", "resource_version", 6),
         ("repeated Entry", "labels", 11),
         ("repeated Entry", "annotations", 12),
     ),
@@ -89,14 +93,23 @@ class Option:
     """A node group that the autoscaler could grow by `count` nodes.
 
     `labels` are those of the group's template Node, None if the request has none. `claims_bps` counts the pods
-    that would fit there by their claim, and `pods_key` identifies that set of pods.
+    that would fit there by their claim. `pods` names each of them, and `pods_key` the whole set.
     """
 
     group: str
     count: int
     labels: Mapping[str, str] | None
     claims_bps: Mapping[PerDirection[int], int]
+    pods: PodSet
     pods_key: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Pod:
+    identity: str
+    digest: bytes
+    version: int | None
+    claim_bps: PerDirection[int]
 
 
 def decode_request(body: bytes, settings: Settings) -> list[Option]:
@@ -147,7 +160,7 @@ class _Pods:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._pods: dict[bytes, tuple[str, PerDirection[int]]] = {}
+        self._pods: dict[bytes, _Pod] = {}
 
     def option(self, message: Any) -> Option:
         """Convert an option, without its labels."""
@@ -155,20 +168,30 @@ class _Pods:
             self._pods.get(encoded_pod) or self._decode(encoded_pod)
             for encoded_pod in chain(message.old_pods, message.pods)
         ]
-        identities = "\n".join(sorted(identity for identity, _ in pods))
+        identities = "\n".join(sorted(pod.identity for pod in pods))
         return Option(
             group=message.group,
             count=max(message.count, 0),
             labels=None,
-            claims_bps=Counter(claim for _, claim in pods),
+            claims_bps=Counter(pod.claim_bps for pod in pods),
+            pods=PodSet(
+                digests=frozenset(pod.digest for pod in pods),
+                version=pod_sets.newest([pod.version for pod in pods]),
+            ),
             pods_key=hashlib.sha256(identities.encode()).hexdigest()[:16],
         )
 
-    def _decode(self, encoded: bytes) -> tuple[str, PerDirection[int]]:
+    def _decode(self, encoded: bytes) -> _Pod:
         metadata = _metadata(encoded)
         pod = {"metadata": {"labels": _texts(metadata.labels), "annotations": _texts(metadata.annotations)}}
         claim = claim_of(pod, metadata.namespace or "default", self._settings)
-        self._pods[encoded] = (f"{metadata.namespace}/{metadata.name}/{metadata.uid}", claim.limit_bps)
+        identity = pod_sets.identity(namespace=metadata.namespace, name=metadata.name, uid=metadata.uid)
+        self._pods[encoded] = _Pod(
+            identity=identity,
+            digest=pod_sets.digest(identity),
+            version=version_number(metadata.resource_version) or None,
+            claim_bps=claim.limit_bps,
+        )
         return self._pods[encoded]
 
 

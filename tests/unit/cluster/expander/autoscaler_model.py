@@ -67,6 +67,7 @@ class Cluster:
             cache_s,
             most,
         )
+        self.view.pods.version = "1"
         self.drops = []
         self._rooms = Rooms(self.view)
         self._rooms.follow(ExitStack())
@@ -200,7 +201,7 @@ class Cluster:
     def _ask(self, options):
         def encoded(pod):
             limit = _entry(12, "koordinator.sh/egress-bandwidth", str(pod.claim.limit_bps.tx))
-            return field(1, field(1, pod.name.encode()) + limit)
+            return field(1, field(1, pod.name.encode()) + field(5, pod.uid.encode()) + field(6, b"1") + limit)
 
         request = encode_request(
             [(rack, count, list(map(encoded, pods))) for rack, (count, pods) in options.items()],
@@ -211,7 +212,8 @@ class Cluster:
         answer = plan(decode_request(request, Settings()), self.view, domains, quotas, now_s=self.now_s)
         for name, entries in answer.entries.items():
             domain = self.view.domains.get(name)
-            self.view.domains.put(name, replace(domain, status={FIELD: domain.status[FIELD] | entries}))
+            merged = {key: entry for key, entry in (domain.status[FIELD] | entries).items() if entry}
+            self.view.domains.put(name, replace(domain, status={FIELD: merged}))
         self.drops += answer.drops
         return [option.group for option in answer.kept]
 

@@ -115,9 +115,19 @@ def test_a_scale_up_that_was_split_frees_its_reservation_once_it_has_landed():
     assert (cluster.sizes, cluster.pending) == ({"a": 2, "b": 4}, [])
 
 
+def test_the_pods_that_a_cut_scale_up_left_out_get_their_nodes_at_once():
+    cluster = full_racks({"a": (1, 2), "b": (4, 7)}, 3, balance=True, quotas=True)
+    cluster.run(120)
+    assert (cluster.sizes, cluster.pending) == ({"a": 2, "b": 6}, [])
+
+
 def test_a_scale_up_that_was_cut_frees_its_reservation_once_no_more_nodes_join():
     cluster = full_racks({"a": (1, 2), "b": (4, 7)}, 3, balance=True, quotas=True)
-    cluster.run(100)
+    cluster.run(10)
+    for pod in cluster.pending:  # their successors have no part in the reservation
+        cluster.view.pods.put(pod.name, None)
+        cluster.pod(100, cpus=NODE_CPUS)
+    cluster.run(90)
     assert cluster.sizes == {"a": 2, "b": 4}
     cluster.run(300)
     assert (cluster.sizes, cluster.pending) == ({"a": 2, "b": 6}, [])

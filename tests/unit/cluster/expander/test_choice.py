@@ -8,6 +8,7 @@ from collections import Counter
 import pytest
 
 from netqos.cluster.expander.choice import DomainState, rank
+from netqos.cluster.expander.pod_sets import PodSet
 from netqos.cluster.expander.scale_ups import Census, expected
 from netqos.cluster.expander.wire import Option
 from netqos.cluster.model.documents import format_time
@@ -32,6 +33,7 @@ def option(group, domains=None, *, count=1, claims=((100, 0),)):
         count=count,
         labels=dict.fromkeys(group if domains is None else domains, "yes"),
         claims_bps=Counter(PerDirection(tx=tx, rx=rx) for tx, rx in claims),
+        pods=PodSet(),
         pods_key="pods",
     )
 
@@ -48,7 +50,6 @@ def best(options, domains):
         ({"max_nodes": 5, "nodes": 3}, {"count": 2}, True),
         ({"max_nodes": 5, "nodes": 3}, {"count": 3}, False),
         ({"max_nodes": 5, "nodes": 3, "reserved": {"others": 1}}, {"count": 2}, False),
-        ({"max_nodes": 5, "nodes": 3, "reserved": {"pods": 2}}, {"count": 2}, True),
         ({"max_nodes": 5, "nodes": 4, "is_capped": True}, {"count": 9}, True),
         ({"max_nodes": 5, "nodes": 5, "is_capped": True}, {}, False),
         ({"egress": 99}, {}, False),
@@ -60,7 +61,6 @@ def best(options, domains):
         ({"egress": 100}, {"count": 3, "claims": [(100, 0)] * 3 + [(0, 100)]}, True),
         ({"egress": 100, "max_nodes": 1, "is_capped": True}, {"count": 3, "claims": [(100, 0)] * 3}, True),
         ({"egress": 199, "reserved_bps": {"others": PerDirection(tx=100, rx=0)}}, {}, False),
-        ({"egress": 199, "reserved_bps": {"pods": PerDirection(tx=100, rx=0)}}, {}, True),
     ],
     ids=str,
 )
@@ -84,7 +84,7 @@ def test_a_pod_must_fit_all_overlapping_domains():
         ({"egress": 200, "max_nodes": 9}, {"egress": 300, "max_nodes": 2}),
         ({"ingress": 300, "max_nodes": 2}, {"ingress": 200, "max_nodes": 9}),
         ({"nodes": 1, "reserved": {"others": 2}}, {"nodes": 2}),
-        ({"egress": 300}, {"egress": 200, "reserved": {"pods": 1}}),
+        ({"egress": 300}, {"egress": 200, "released": {"pods"}}),
     ],
     ids=["bandwidth", "unclaimed direction", "balance", "repeated request"],
 )

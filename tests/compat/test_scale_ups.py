@@ -1,0 +1,42 @@
+"""The expander and a released one count each other's reservations, as during an upgrade or a rollback."""
+
+import contextlib
+
+import pytest
+
+from testbed.cluster.objects import Objects
+from tests.cluster.expander.zones import Zones
+from tests.compat.release import BEFORE_RESERVED_PODS, each_of
+from tests.compat.test_cluster_upgrade import EmptyPlane, UpgradedReplica, install_release
+
+pytestmark = pytest.mark.timeout(300)
+
+RELEASED, CURRENT = 0, 1
+
+
+@each_of([BEFORE_RESERVED_PODS])
+def test_each_version_counts_the_others_reservations(released, apiserver_programs, tmp_path):
+    env = released.unpack(tmp_path)
+    flags = ["--expander-listen={expander}"]
+    with EmptyPlane(tmp_path / "plane") as plane, contextlib.ExitStack() as stack:
+        install_release(plane, env)
+        old = stack.enter_context(contextlib.closing(UpgradedReplica(plane, flags, None)))
+        new = stack.enter_context(contextlib.closing(UpgradedReplica(plane, flags, old.url)))
+        install_release(plane, env, f"--webhook-url={old.url}")
+        old.run(env)
+        new.run({})
+        zones = Zones(Objects(plane), [old, new])
+        first, second, other = (zones.pending(egress="500M") for _ in range(3))
+
+        for bound in ({"capacity": {"egress": "1G"}}, {"maxNodes": 3}):
+            for writer, reader in ((RELEASED, CURRENT), (CURRENT, RELEASED)):
+                zone = zones.add(**bound)
+                assert zones.ask({zone: 2}, first + second, replica=writer) == [zone]
+                assert zones.ask({zone: 1}, other, replica=reader) == []
+                assert zones.ask({zone: 2}, first + second, replica=reader) == [zone]
+                assert zones.reserved(zone) == [2]
+
+            # The release also counts both parts of a reservation that was divided.
+            assert zones.ask({zone: 1}, first, replica=CURRENT) == [zone]
+            assert zones.reserved(zone) == [1, 1]
+            assert zones.ask({zone: 1}, other, replica=RELEASED) == []

@@ -1,0 +1,83 @@
+"""What stays of a reservation when the autoscaler asks again for some of its pods."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from netqos.cluster.expander.plan import MAX_LISTED_PODS, plan
+from netqos.cluster.expander.scale_ups import FIELD, Census, expected
+from netqos.cluster.expander.wire import decode_request
+from netqos.cluster.model.placement import Mode
+from netqos.cluster.placement.room import MBIT, Rooms
+from netqos.settings.values import Settings
+from testbed.cluster.autoscaler import encode_request, field
+from tests.unit.cluster.expander.autoscaler_model import Cluster
+
+TEMPLATE = field(1, field(11, field(1, b"rack") + field(2, b"a")))
+LIMIT = field(12, field(1, b"koordinator.sh/egress-bandwidth") + field(2, b"100M"))
+
+
+@pytest.fixture
+def cluster():
+    cluster = Cluster(Mode.AUTOSCALED)
+    cluster.rack("a", nodes=0, capacity={"egress": "10G"})
+    return cluster
+
+
+def ask(cluster, *options):
+    """Offer groups of (nodes, pod names), and return the nodes and Mbit/s that each reservation then expects."""
+
+    def encoded(name):
+        return field(1, field(1, name.encode()) + field(5, name.encode()) + field(6, b"1") + LIMIT)
+
+    groups = [
+        (str(number), nodes, list(map(encoded, names))) for number, (nodes, names) in enumerate(options)
+    ]
+    request = encode_request(groups, {group: TEMPLATE for group, _, _ in groups})
+    view = cluster.view
+    rack = view.domains.get("a")
+    answer = plan(decode_request(request, Settings()), view, [rack], {}, now_s=cluster.now_s)
+    merged = rack.status.get(FIELD, {}) | answer.entries["a"]
+    rack = replace(rack, status={FIELD: {key: entry for key, entry in merged.items() if entry}})
+    view.domains.put("a", rack)
+    rests = expected(rack, Census(view.nodes.values(), Rooms(view), cluster.now_s))
+    return sorted((rest.nodes, rest.claims_bps.tx // MBIT) for rest in rests.values())
+
+
+@pytest.mark.parametrize(("watched", "rests"), [("1", [(1, 100)]), ("0", [(1, 100), (1, 200)])])
+def test_a_missing_pod_is_gone_only_if_the_watch_has_passed_it(cluster, watched, rests):
+    waiting = cluster.pod(100)
+    ask(cluster, (2, [waiting, "missing"]))
+    cluster.view.pods.version = watched
+    assert ask(cluster, (1, [waiting])) == rests
+
+
+def test_pods_that_share_nodes_keep_them_all(cluster):
+    pods = [cluster.pod(100) for _ in range(6)]
+    ask(cluster, (2, pods))
+    assert ask(cluster, (1, pods[:3])) == [(1, 300), (2, 300)]
+
+
+def test_nodes_that_have_joined_do_not_use_up_the_remainder(cluster):
+    pods = [cluster.pod(100) for _ in range(4)]
+    ask(cluster, (4, pods))
+    for name in pods[:2]:
+        node = cluster._add_node("a", created_s=cluster.now_s, is_ready=True)
+        cluster.view.pods.put(name, replace(cluster.view.pods.get(name), node=node))
+    assert ask(cluster, (1, pods[3:])) == [(1, 100), (1, 100)]
+
+
+def test_the_option_that_was_not_asked_for_again_may_be_the_one_that_was_taken(cluster):
+    pods = [cluster.pod(100) for _ in range(5)]
+    assert ask(cluster, (2, pods[:2]), (1, pods[2:])) == [(2, 300)]
+    assert ask(cluster, (2, pods[:2])) == [(2, 200), (2, 300)]
+
+
+def test_a_reservation_with_too_many_pods_lists_none_and_is_known_by_its_key(cluster):
+    pods = [f"web-{number}" for number in range(MAX_LISTED_PODS + 1)]
+    for _ in range(2):
+        assert ask(cluster, (50, pods)) == [(50, 10_000)]
+    (entry,) = cluster.view.domains.get("a").status[FIELD].values()
+    assert entry["pods"] is None
