@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from netqos.cluster.expander import pod_sets, scale_ups
 from netqos.cluster.expander.capacity_quotas import has_condition, is_capped
@@ -100,6 +100,9 @@ def _new_entries(
     if not choice.count:
         return {}
     pods = pod_sets.union(option.pods for option in choice.options)
+    if len({option.pods_key for option in choice.options}) > 1:
+        # A request for one option's pods says nothing about another option's nodes, so deleted pods must free none.
+        pods = replace(pods, version=None)
     among = [domain.name for domain in offered]
     earlier: Counter[str] = Counter()
     for domain in offered:

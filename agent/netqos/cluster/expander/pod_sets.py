@@ -18,6 +18,7 @@ class PodSet:
     """The digests of some pods. A watch that has reached the resourceVersion `version` has delivered them all.
 
     `version` is None if a pod has none, like those that the autoscaler invents for a ProvisioningRequest.
+    Without it, no pod of the set is taken for deleted.
     """
 
     digests: frozenset[bytes] = frozenset()

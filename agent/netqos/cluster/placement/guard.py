@@ -48,9 +48,8 @@ class DomainGuard:
         self._view = context.view
         self._batch_s = 0.0
         self._rooms = Rooms(context.view)
-        self._rooms.follow(
-            ExitStack()
-        )  # For the life of the process, so that a count revisits only changed nodes.
+        # Follow for the life of the process, so that a count revisits only changed nodes.
+        self._rooms.follow(ExitStack())
 
     async def bind(self, review: Review) -> str | None:
         """Return the refusal of a Binding, or None after reserving its pod's claim. The scheduler retries."""

@@ -132,7 +132,7 @@ class Offers:
         """
         return (
             self._context.settings.kubernetes.publish_load
-            and abs(time.time() - node.created_s) < REPORT_WAIT_S  # the API server's clock may be ahead
+            and _is_new(node)
             and self._is_placing()
             and self._view.loads.get(node.name) is None
             and not all(self._view.stated_bps(node)[direction] for direction in Direction)
@@ -142,8 +142,12 @@ class Offers:
         return self._is_placing() and any(taint.key == _UNINITIALIZED_TAINT for taint in node.taints)
 
     def _is_starting(self, node: Node) -> bool:
-        """Return whether a node offers nothing and has the startup taint, because its total is not known yet."""
+        """Return whether a node offers nothing, because its total is not known yet."""
         return self._awaits_cloud(node) or self.awaits_report(node)
+
+    def _needs_startup_taint(self, node: Node) -> bool:
+        """Keep the taint only on a new node, because it may be what keeps the cloud controller itself from starting."""
+        return _is_new(node) and self._is_starting(node)
 
     def _is_placing(self) -> bool:
         return self._context.options.is_enforcing and self._view.placement.mode is not Mode.OFF
@@ -154,7 +158,7 @@ class Offers:
         nodes = [
             node
             for node in self._view.nodes.values()
-            if _has_startup_taint(node) != self._is_starting(node) or not self._is_published(node)
+            if _has_startup_taint(node) != self._needs_startup_taint(node) or not self._is_published(node)
         ]
         since_s = {node.name: self._outdated_s.get(node.name, now_s) for node in nodes}
         self._outdated_s = {
@@ -222,15 +226,15 @@ class Offers:
 
     async def _write(self, node: Node) -> bool:
         offer = self.desired(node)
-        is_starting = self._is_starting(node)
+        needs_taint = self._needs_startup_taint(node)
         try:
             if offer is not None and not self._is_published(node):
                 if not self._view.pods.is_fresh and not self._is_short(node):
                     return False  # The node may have pods that the view lacks.
                 await self._patch(node, offer)
-            if is_starting != _has_startup_taint(node):
+            if needs_taint != _has_startup_taint(node):
                 await self._change_taints(
-                    node, _taint_addition(node) if is_starting else _taint_removal(node)
+                    node, _taint_addition(node) if needs_taint else _taint_removal(node)
                 )
         except ApiError as problem:
             if problem.code != HTTPStatus.NOT_FOUND:
@@ -263,6 +267,10 @@ class Offers:
     def _touch(self, name: str) -> None:
         self._touched.add(name)
         self._urgent.set()
+
+
+def _is_new(node: Node) -> bool:
+    return abs(time.time() - node.created_s) < REPORT_WAIT_S  # the API server's clock may be ahead
 
 
 def _has_startup_taint(node: Node) -> bool:

@@ -81,3 +81,11 @@ def test_a_reservation_with_too_many_pods_lists_none_and_is_known_by_its_key(clu
         assert ask(cluster, (50, pods)) == [(50, 10_000)]
     (entry,) = cluster.view.domains.get("a").status[FIELD].values()
     assert entry["pods"] is None
+
+
+def test_a_pod_of_another_option_does_not_free_the_nodes_of_deleted_pods(cluster):
+    """The autoscaler may have taken the first option, whose nodes are coming although its pods are gone."""
+    waiting = cluster.pod(100)
+    ask(cluster, (4, [f"deleted-{number}" for number in range(4)]), (1, [waiting]))
+    cluster.view.pods.version = "1"
+    assert [nodes for nodes, _mbps in ask(cluster, (1, [waiting]))] == [1, 4]

@@ -215,6 +215,20 @@ def test_a_new_node_takes_no_claims_and_keeps_its_taint_until_its_agent_reports(
     assert (offers.desired(node).tx, offers.due(0)) == (offer, [node] if offer else [])
 
 
+@pytest.mark.parametrize(("age_s", "loses_taint"), [(200, False), (301, True)])
+def test_the_startup_taint_does_not_keep_the_cloud_controller_off_for_ever(age_s, loses_taint):
+    context = context_in(Mode.STRICT)
+    view, offers = context.view, Offers(context, ExitStack())
+    keys = (STARTUP_TAINT, "node.cloudprovider.kubernetes.io/uninitialized")
+    node = with_fields(
+        view,
+        with_offer(view, put_node(view, "a", 500), 0),
+        created_s=time.time() - age_s,
+        taints=tuple(Taint(key=key, effect="NoSchedule") for key in keys),
+    )
+    assert (offers.desired(node).tx, offers.due(0)) == (0, [node] if loses_taint else [])
+
+
 @pytest.mark.parametrize(("age_s", "reason"), [(200, "AwaitingReport"), (301, "CapacityUnknown")])
 def test_a_new_node_says_why_it_takes_no_claims(age_s, reason, monkeypatch):
     context = context_in(Mode.STRICT, publish_load=True)
