@@ -190,7 +190,10 @@ def _domain_warnings(old: Domain, new: Domain, view: View) -> Iterator[str]:
     most_nodes = new.spec.max_nodes
     was_nodes = None if before is None else before.max_nodes
     if most_nodes is not None and most_nodes < len(nodes) and (was_nodes is None or most_nodes < was_nodes):
-        yield f"spec.maxNodes: {most_nodes} is below the domain's node count of {len(nodes)}; its nodes stay, but none may be added"
+        yield (
+            f"spec.maxNodes: {most_nodes} is below the domain's node count of {len(nodes)}; "
+            "its nodes stay, but none may be added"
+        )
     lowered = _lowered(capacity_of(old) if before else {}, capacity_of(new))
     for direction in (candidate for candidate in Direction if candidate.pod_word in lowered):
         claims: Counter[Ref] = Counter()
