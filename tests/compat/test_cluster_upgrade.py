@@ -1,55 +1,26 @@
 """The controller takes over from a released one: its custom resources with their ledgers, and its TLS Secret."""
 
 import contextlib
-import subprocess
-import sys
 from functools import partial
 
 import pytest
-import yaml
 
 from netqos.cluster.manifests.bundle import cluster_objects
 from netqos.cluster.manifests.installation import Installation
-from testbed.apiserver.crds import install_crd, is_served
 from testbed.apiserver.kube import NODESLOS, pods_path
-from testbed.cluster.controllers import LEASE, Replica
+from testbed.cluster.controllers import LEASE
 from testbed.cluster.objects import Objects, condition, pod
-from testbed.cluster.plane import DOMAINS, NAMESPACE, POLICIES, PROJECTS, QUOTAS, Plane
+from testbed.cluster.plane import DOMAINS, NAMESPACE, POLICIES, PROJECTS, QUOTAS
 from testbed.cluster.quotas import attempt, becomes, settled, wait_ready
 from testbed.waiting import wait_until
 from tests.compat.release import RELEASES, each_of
+from tests.compat.released_controller import EmptyPlane, UpgradedReplica, install_release
 
 pytestmark = pytest.mark.timeout(300)
 
 SECRET = f"/api/v1/namespaces/{NAMESPACE}/secrets/netqos-controller-tls"
 STORED = (f"{POLICIES}/pool", f"{PROJECTS}/shop", f"{QUOTAS}/each", f"{QUOTAS}/all", f"{DOMAINS}/rack")
 _, PROJECT, _, SHARED, DOMAIN = STORED
-
-
-class EmptyPlane(Plane):
-    """A control plane of its own, because the test installs a release's CRDs and admission policies."""
-
-    def install(self):
-        install_crd(self.api)
-
-
-class UpgradedReplica(Replica):
-    """Runs the release that `env` selects, or else the working tree, at one address."""
-
-    def run(self, env):
-        command = self._command
-        self._command = ["env", *(f"{name}={value}" for name, value in env.items()), *command]
-        self.start()
-        self._command = command
-        self.wait_ready()
-
-
-def install_release(plane, env, *flags):
-    command = [sys.executable, "-m", "netqos.cluster", "manifests", *flags]
-    printed = subprocess.run(command, env=env, capture_output=True, text=True, check=True).stdout
-    plane.apply(yaml.load_all(printed, yaml.CSafeLoader))
-    for path in (POLICIES, PROJECTS, QUOTAS, DOMAINS):
-        wait_until(partial(is_served, plane.api, path))
 
 
 def create_objects(objects):

@@ -7,7 +7,7 @@ import pytest
 from testbed.cluster.objects import Objects
 from tests.cluster.expander.zones import Zones
 from tests.compat.release import BEFORE_RESERVED_PODS, each_of
-from tests.compat.test_cluster_upgrade import EmptyPlane, UpgradedReplica, install_release
+from tests.compat.released_controller import EmptyPlane, UpgradedReplica, install_release
 
 pytestmark = pytest.mark.timeout(300)
 
