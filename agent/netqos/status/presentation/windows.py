@@ -21,7 +21,7 @@ _LARGE_SHARE: Final = 0.1
 """A download is large from this part of the total."""
 
 _CAUSES: Final[Mapping[Treatment, str]] = {
-    Treatment.NO_SERVICE: "no service was receiving, so lower windows would have helped nobody",
+    Treatment.NO_SERVICE: "no service was receiving traffic, and windows are lowered only for a service",
     Treatment.NOT_TCP: "it uses another protocol than TCP, such as QUIC",
     Treatment.UNKNOWN_SCALE: "netqos has not seen its connections' handshakes, and could not read their sockets",
     Treatment.TABLE_FULL: "the pod has more connections than netqos follows for one pod",
