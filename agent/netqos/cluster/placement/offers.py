@@ -91,12 +91,13 @@ class Offers:
             await self._changed.wait(max_s=max_s, min_s=_GAP_S)
 
     def report_nodes(self) -> bool:
-        """Write the nodes' Events. Return whether a node awaits its agent's report."""
+        """Write the nodes' Events. Return whether a new node still waits for its total."""
         settled = []
         is_awaiting = False
         for node in self._view.nodes.values():
             if self._awaits_cloud(node):
                 self._context.events.emit(node.ref, "AwaitingReport", _AWAITING_CLOUD)
+                is_awaiting |= _is_new(node)
             elif self.awaits_report(node):
                 self._context.events.emit(node.ref, "AwaitingReport", _AWAITING_REPORT)
                 is_awaiting = True

@@ -216,7 +216,7 @@ def test_a_new_node_takes_no_claims_and_keeps_its_taint_until_its_agent_reports(
 
 
 @pytest.mark.parametrize(("age_s", "loses_taint"), [(200, False), (301, True)])
-def test_the_startup_taint_does_not_keep_the_cloud_controller_off_for_ever(age_s, loses_taint):
+def test_the_startup_taint_does_not_keep_the_cloud_controller_off_for_ever(age_s, loses_taint, monkeypatch):
     context = context_in(Mode.STRICT)
     view, offers = context.view, Offers(context, ExitStack())
     keys = (STARTUP_TAINT, "node.cloudprovider.kubernetes.io/uninitialized")
@@ -227,6 +227,8 @@ def test_the_startup_taint_does_not_keep_the_cloud_controller_off_for_ever(age_s
         taints=tuple(Taint(key=key, effect="NoSchedule") for key in keys),
     )
     assert (offers.desired(node).tx, offers.due(0)) == (0, [node] if loses_taint else [])
+    record_events(context, monkeypatch)
+    assert offers.report_nodes() != loses_taint, "no change announces the end of the five minutes"
 
 
 @pytest.mark.parametrize(("age_s", "reason"), [(200, "AwaitingReport"), (301, "CapacityUnknown")])
