@@ -54,6 +54,7 @@ _COMMITS = (
     "e985fdaa",
     "9cf26383",
     "81c7cd99",
+    "f4939e02",
 )
 RELEASES = tuple(map(Release, _COMMITS))
 """Oldest first. The controller, `kubectl netqos` and the ebpf backend came with the second."""
