@@ -95,7 +95,7 @@ class MetricsApi:
         self._recorder = recorder
         self._clock = clock
         self._guard = CounterGuard()
-        self._scraping = asyncio.Lock()
+        self._encoding = asyncio.Lock()
 
     def router(self) -> Router:
         """Build the router for the three paths."""
@@ -113,10 +113,11 @@ class MetricsApi:
             reading = None
         counters = reading.leaves if reading else {}
         view = self._agent.view()
-        samples = self._guard.apply(measure(view, counters, Moment.now(self._clock)), view)
+        # The view refers to state that the event loop changes, so the thread gets only the finished samples.
+        samples = tuple(self._guard.apply(measure(view, counters, Moment.now(self._clock)), view))
         accept = request.headers.get("accept", "")
         # Encoding thousands of series would block the event loop.
-        async with self._scraping:  # the guard must see the scrapes in order
+        async with self._encoding:  # scrapes must not occupy all of the executor's threads
             body, content_type = await asyncio.to_thread(render, samples, self._recorder, accept)
         return Response(body=body, content_type=content_type)
 

@@ -1,6 +1,7 @@
 """Immutable snapshots of the daemon's state, and the interface through which the servers reach the daemon.
 
-The runtime builds the `AgentView`. The status API, the metrics and the log only read it.
+The runtime builds the `AgentView`. The status API, the metrics and the log only read it. Read it on the event loop:
+some of its fields, such as `peaks_bps`, refer to state that the event loop changes.
 """
 
 from __future__ import annotations

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import math
 import re
 import socket
+import sys
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -21,6 +23,8 @@ from prometheus_client.parser import text_string_to_metric_families as parse_tex
 
 from netqos.engine.usage.history import History
 from netqos.engine.usage.observation import Observation
+from netqos.engine.usage.peaks import Peaks
+from netqos.engine.usage.record import Interval, Use
 from netqos.engine.usage.short_intervals import Estimate
 from netqos.errors import Retryable
 from netqos.model.desired import SharedLimit
@@ -328,6 +332,26 @@ async def test_counters_that_cannot_be_read_do_not_stop_a_scrape() -> None:
     assert reply.status == 200
     assert b"netqos_pod_sent_bytes_total{" not in reply.body
     assert b"netqos_pod_info{" in reply.body
+
+
+async def test_a_scrape_succeeds_while_the_event_loop_changes_the_peaks(request) -> None:
+    switch_interval_s = sys.getswitchinterval()
+    request.addfinalizer(lambda: sys.setswitchinterval(switch_interval_s))
+    sys.setswitchinterval(1e-6)
+    peaks = Peaks()
+    uses = {workload_uid(f"w{number}"): Use(Level.L2, M) for number in range(MAX_PODS)}
+
+    async def add_intervals():
+        for start_s in itertools.count(step=10):
+            interval = Interval(start_s=start_s, end_s=start_s + 10, uses=PerDirection(tx=uses, rx=uses))
+            peaks.add(interval, has_exact_end=True)
+            await asyncio.sleep(0)
+
+    adding = asyncio.create_task(add_intervals())
+    async with served(SampleAgent(view(peaks_bps=peaks.bps))) as (port, _):
+        statuses = [(await fetch(port, "/metrics")).status for _ in range(10)]
+    adding.cancel()
+    assert statuses == [200] * 10
 
 
 async def test_health_and_readiness() -> None:
