@@ -99,8 +99,9 @@ policy:
   #      - {key: job-name, operator: Exists}
   #      - {key: app, operator: NotIn, values: [migration]}
 
-  # Permissions by namespace (or workload name); the first match wins. Default: every level everywhere; minimums and
-  # DSCP values of 40 and above only in systemNamespaces.
+  # Permissions by namespace (or workload name); the first match wins. Unless an entry names `levels`, l0 is only for
+  # workloads, systemNamespaces, netqos's own namespace and koordinator-system. Without an entry, minimums and DSCP
+  # values of 40 and above are only for systemNamespaces.
   #namespaces:
   #  - match: ["prod-*", web]
   #    levels: [l0, l1, l2]

@@ -14,6 +14,7 @@ from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
+from testbed.permissions import ALL_LEVELS, L0_FOR_ALL
 from testbed.setups.watching_node import cluster
 
 _SHARED_NAMESPACE = "team"
@@ -42,7 +43,7 @@ def shaping(
             path = write_kubeconfig(rig.folder / "kubeconfig", access.url, access.ca_file, token=access.token)
             _create_pods(kube, rig, scenario)
             node["name"] = kube.node
-            document["policy"]["namespaces"] = [_namespace_entry(scenario)]
+            document["policy"]["namespaces"] = [_namespace_entry(scenario), *L0_FOR_ALL]
             document["kubernetes"] = {"enable": True, "kubeconfig": str(path)}
         else:
             document["workloads"] = [
@@ -85,7 +86,7 @@ def _limits(pod: Service | BusyService | Transfer) -> dict[str, int]:
 def _namespace_entry(scenario: Scenario) -> Document:
     (level,) = {transfer.level for transfer in scenario.transfers if transfer.is_under_shared_limit}
     limits = {direction.pod_word: scenario.shared_limit_bps for direction in Direction}
-    return {"match": [_SHARED_NAMESPACE], "sharedLimits": {level.name.lower(): limits}}
+    return {"match": [_SHARED_NAMESPACE], "levels": ALL_LEVELS, "sharedLimits": {level.name.lower(): limits}}
 
 
 def _create_pods(kube: Kube, rig: Rig, scenario: Scenario) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import http.client
 import itertools
+import json
 import signal
 import sys
 from collections.abc import Sequence
@@ -18,6 +19,7 @@ from testbed.apiserver.kube import pods_path
 from testbed.apiserver.launch import Ports, end, start_program
 from testbed.cluster.balancer import Balancer
 from testbed.cluster.plane import NAMESPACE, Plane
+from testbed.permissions import L0_FOR_ALL
 from testbed.waiting import eventually, wait_until
 
 WEBHOOKS = [
@@ -48,6 +50,11 @@ class Replica:
             f"--webhook-url={self.url}",
             *(flag.replace("{expander}", f"127.0.0.1:{self.expander_port}") for flag in flags),
         ]
+        if not any(flag.startswith("--config") for flag in flags):
+            # Only the projects' grants restrict the levels, unless a test brings its own configuration.
+            config = self.log_file.with_suffix(".yaml")
+            config.write_text(json.dumps({"policy": {"namespaces": L0_FOR_ALL}}), encoding="utf-8")
+            self.arguments.append(f"--config={config}")
         self._command = [sys.executable, "-m", "netqos.cluster", *self.arguments]
         self.process = None
 

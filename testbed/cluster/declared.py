@@ -8,6 +8,7 @@ from pathlib import Path
 from netqos.cluster.manifests.installation import CustomResource
 from testbed.cluster.controllers import Controllers
 from testbed.cluster.objects import Objects
+from testbed.permissions import L0_FOR_ALL
 
 
 def start_with_mpi_jobs(
@@ -19,8 +20,9 @@ def start_with_mpi_jobs(
     objects.custom_kind(f"{group}/v1", "MPIJob", subresources={"status": {}, "scale": scale})
     parts = [{"replicas": "spec.workers", "template": "spec.worker"}, {"template": "spec.launcher"}]
     config = folder / "netqos.yaml"
+    kinds = [{"resource": f"mpijobs.v1.{group}", "parts": parts}]
     config.write_text(
-        json.dumps({"controller": {"customKinds": [{"resource": f"mpijobs.v1.{group}", "parts": parts}]}})
+        json.dumps({"controller": {"customKinds": kinds}, "policy": {"namespaces": L0_FOR_ALL}})
     )
     resources = [CustomResource(group=group, plural="mpijobs")]
     controllers.start(f"--config={config}", *flags, replicas=replicas, custom_resources=resources)

@@ -13,6 +13,7 @@ from testbed.node.cni import NETWORKS
 from testbed.node.footprint import footprint, wait_as_before
 from testbed.node.pods import BURSTABLE, GUARANTEED, Pods
 from testbed.node.real_node import WIRE_DEVICE, RealNode, wait_until
+from testbed.permissions import L0_FOR_ALL
 
 Document = Mapping[str, Any]
 
@@ -41,8 +42,11 @@ class Scene:
         self._stack.close()
 
     def start_agent(self, document: Document | None = None) -> Agent:
-        """Start netqosd and wait until it is ready. Teardown uninstalls it."""
-        agent = Agent(self.node, document)
+        """Start netqosd and wait until it is ready. Teardown uninstalls it.
+
+        Every namespace may use L0, unless the document has its own `policy`.
+        """
+        agent = Agent(self.node, {"policy": {"namespaces": L0_FOR_ALL}, **(document or {})})
         self._stack.callback(agent.cleanup)
         agent.start()
         return agent

@@ -83,22 +83,32 @@ class NodePolicy:
     backends: tuple[str, ...] | None = None
 
 
+TENANT_LEVELS = frozenset({Level.L1, Level.L2})
+"""The levels that a tenant's pods may choose, unless an entry of `policy.namespaces` names others."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NamespaceRule:
     """The levels, minimums, bursts and DSCP ranges (inclusive) allowed in namespaces that match one of the globs.
 
+    `levels` is None if the entry names none. The default then depends on the namespace (`permissions_of`).
     `rule_classes` caps a pod's rules with a minimum, a maximum or a level, in each direction; None allows all.
     `default_level` and `shared_limits` apply to Kubernetes pods only.
     """
 
     match: tuple[str, ...]
-    levels: frozenset[Level] = frozenset(Level)
+    levels: frozenset[Level] | None = None
     minimum: bool = False
     dscp: tuple[tuple[int, int], ...] = ()
     rule_classes: int | None = None
     burst: bool = True
     default_level: Level | None = None
     shared_limits: PerLevel[PerDirection[Amount | None]] = NO_SHARED_LIMITS
+
+    @property
+    def tenant_levels(self) -> frozenset[Level]:
+        """The levels that the entry allows in an ordinary namespace."""
+        return TENANT_LEVELS if self.levels is None else self.levels
 
     def has_shared_limit(self, direction: Direction) -> bool:
         """Check whether any level has a shared limit in a direction."""

@@ -203,7 +203,7 @@ def _namespace(section: NamespaceSection) -> NamespaceRule:
     shared = section.shared_limits
     return NamespaceRule(
         match=section.match,
-        levels=frozenset(section.levels),
+        levels=None if section.levels is None else frozenset(section.levels),
         minimum=section.minimum,
         burst=section.burst,
         dscp=section.dscp,

@@ -76,7 +76,9 @@ def bypassed_shared_limits(settings: Settings, root: Node) -> Iterator[Finding]:
 
 
 def _bypassed(settings: Settings, entry: NamespaceRule) -> list[Direction]:
-    moves_pods = settings.batch_pods and Level.L2 in entry.levels and entry.default_level is not Level.L2
+    moves_pods = (
+        settings.batch_pods and Level.L2 in entry.tenant_levels and entry.default_level is not Level.L2
+    )
     if not moves_pods or all(map(settings.is_reserved, entry.match)):
         return []
     limits = entry.shared_limits
@@ -102,7 +104,7 @@ def unlimited_levels(settings: Settings) -> Iterator[Finding]:
                 for direction in directions
                 if not entry.shared_limits[level][direction] and direction not in reported
             ]
-            if unlimited and level in entry.levels | defaults:
+            if unlimited and level in entry.tenant_levels | defaults:
                 yield warning(
                     Code.POLICY.value,
                     f"policy.namespaces[{index}]",

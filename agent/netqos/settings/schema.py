@@ -198,8 +198,8 @@ class PolicySection(Section):
     namespaces: tuple[NamespaceSection, ...] | None = Field(
         default=None,
         description=(
-            "Settings by namespace; the first match wins. Default: every level everywhere; minimums and "
-            "DSCP of 40 and more in systemNamespaces only."
+            "Settings by namespace; the first match wins. Default: l0 only in systemNamespaces, netqos's own "
+            "namespace and koordinator-system; minimums and DSCP of 40 and more only in systemNamespaces."
         ),
     )
     batch_pods: tuple[BatchSelector, ...] = Field(

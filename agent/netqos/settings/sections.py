@@ -222,8 +222,12 @@ class NamespaceSection(Section):
     match: Annotated[tuple[Glob, ...], entries(1000)] = Field(
         description="Namespaces (names, for workloads) by pattern: `prod-*`."
     )
-    levels: tuple[LevelName, ...] = Field(
-        default=tuple(Level), description="The levels that they may choose."
+    levels: tuple[LevelName, ...] | None = Field(
+        default=None,
+        description=(
+            "The levels that they may choose. Default: l1 and l2, and also l0 for workloads, systemNamespaces, "
+            "netqos's own namespace and koordinator-system."
+        ),
     )
     minimum: Flag = Field(default=False, description="Whether their rules may use `bandwidth_min`.")
     burst: Flag = Field(default=True, description="Whether their limits may have a burst.")

@@ -199,7 +199,9 @@ def _check_levels(config: Config) -> Iterator[Issue]:
 
 def _check_default_levels(config: Config) -> Iterator[Issue]:
     for index, entry in enumerate(config.policy.namespaces or ()):
-        if entry.default_level is not None and entry.default_level not in entry.levels:
+        if entry.default_level is None or entry.levels is None:
+            continue
+        if entry.default_level not in entry.levels:
             allowed = join_alternatives([level.name.lower() for level in entry.levels]) or "none"
             message = (
                 f"{entry.default_level.name.lower()} is not among the entry's levels; allowed: {allowed}"

@@ -22,6 +22,7 @@ from netqos.model.rules import Rule
 NOT_AUTO: PerDirection[bool] = PerDirection(tx=False, rx=False)
 
 DEFAULT_NAMESPACE = "netqos-system"
+KOORDINATOR_NAMESPACE = "koordinator-system"
 
 AUTO_BACKEND = "auto"
 """The entry of `backends` that stands for tc or ebpf, whichever suits the node."""

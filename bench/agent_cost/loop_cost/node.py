@@ -25,6 +25,7 @@ from testbed.apiserver.kube import Kube
 from testbed.apiserver.server import ApiServer
 from testbed.namespaces.batch_jobs import Job, batch_jobs
 from testbed.namespaces.hop_line import add_line
+from testbed.permissions import L0_FOR_ALL
 
 _TOTAL_BPS = 100 * M
 _LINE_BPS = 105 * M
@@ -118,7 +119,7 @@ def running_node(server: ApiServer, build: Build, pods: int) -> Iterator[Node]:
                 "mode": build.mode,
                 "bandwidth": {"tx": _TOTAL_BPS, "rx": _TOTAL_BPS},
             },
-            "policy": {"enable": True},
+            "policy": {"enable": True, "namespaces": L0_FOR_ALL},
             "kubernetes": {"enable": True, "kubeconfig": str(server.access.kubeconfig)},
             "metrics": {"listen": _LISTEN},
             **stack.enter_context(backend_sections(build.backend)),

@@ -13,6 +13,7 @@ from testbed.apiserver.kube import pods_path
 from testbed.cluster import quotas
 from testbed.cluster.objects import pod, template
 from testbed.cluster.plane import NAMESPACE, PROJECTS
+from testbed.permissions import L0_FOR_ALL
 from testbed.waiting import wait_until
 from tests.cluster.admission.calls import LEVEL, annotated, refusal_if_any
 
@@ -20,7 +21,11 @@ pytestmark = pytest.mark.timeout(300)
 
 JOB = {"job-name": "backup"}
 JOBS = {"matchExpressions": [{"key": "job-name", "operator": "Exists"}]}
-NAMESPACES = [{"match": ["no-l0-*"], "levels": ["l1", "l2"]}, {"match": ["only-l2-*"], "levels": ["l2"]}]
+NAMESPACES = [
+    {"match": ["no-l0-*"], "levels": ["l1", "l2"]},
+    {"match": ["only-l2-*"], "levels": ["l2"]},
+    *L0_FOR_ALL,
+]
 CONFIG = json.dumps({"policy": {"batchPods": [JOBS], "namespaces": NAMESPACES}})
 MARK = "controller.netqos.koordinator.sh/l2-not-granted"
 BOTH = ["l1", "l2"]

@@ -12,6 +12,7 @@ from testbed.cluster.objects import pod, template
 from testbed.cluster.observing import metric
 from testbed.cluster.plane import PROJECTS
 from testbed.cluster.quotas import attempt, refusal, tenant
+from testbed.permissions import L0_FOR_ALL
 from testbed.waiting import wait_until
 from tests.cluster.admission.calls import LEVEL
 
@@ -60,7 +61,9 @@ KINDS = [
 @pytest.mark.timeout(300)
 def test_a_gang_is_admitted_or_refused_whole(own_controllers, objects, plane, tmp_path):
     example = re.search(r"```yaml\n(controller:.*?)```", MANUAL.read_text(), re.DOTALL)[1]
-    (config := tmp_path / "netqos.yaml").write_text(example)
+    (config := tmp_path / "netqos.yaml").write_text(
+        example + yaml.safe_dump({"policy": {"namespaces": L0_FOR_ALL}})
+    )
     names = [kind["resource"].split(".", 2) for kind in yaml.safe_load(example)["controller"]["customKinds"]]
     for api_version, kind, *_ in KINDS:
         objects.custom_kind(

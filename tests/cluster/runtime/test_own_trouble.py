@@ -14,6 +14,7 @@ from testbed.cluster.controllers import Controllers, Replica
 from testbed.cluster.objects import Objects, pod
 from testbed.cluster.observing import events
 from testbed.cluster.quotas import at_once, becomes, creations, refusal, tenant
+from testbed.permissions import L0_FOR_ALL
 from testbed.waiting import wait_until
 from tests.cluster.admission import calls
 from tests.cluster.placement.racks import offer
@@ -104,7 +105,8 @@ def test_a_changed_configuration_applies_and_an_invalid_one_does_not(own_control
     team.wait_charged("100M", "l1.egress")
 
     kinds = [{"resource": "widgets.v1.example.org", "parts": [{"template": "spec.template"}]}]
-    write(json.dumps({"classes": {"LS": "l0"}, "controller": {"customKinds": kinds}}))
+    policy = {"namespaces": L0_FOR_ALL}
+    write(json.dumps({"classes": {"LS": "l0"}, "policy": policy, "controller": {"customKinds": kinds}}))
     team.wait_charged("100M", "l0.egress")
     assert "selects level l0" in refusal(api.create, team.pods, service("new"))
     wait_until(lambda: events(api, "RestartNeeded"))

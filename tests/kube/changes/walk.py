@@ -15,6 +15,7 @@ from netqos.rig.daemon import netqosctl
 from testbed.apiserver.kube import NODES
 from testbed.features import find
 from testbed.namespaces.foreign import limit_as_calico
+from testbed.permissions import ALL_LEVELS
 from testbed.waiting import eventually, wait_until, wait_until_applied
 from tests.kube.changes.kubelet import Connection, Stage
 from tests.kube.changes.node import LIMITED
@@ -348,7 +349,10 @@ class Walk:
                 "bandwidth": dict.fromkeys(("tx", "rx"), settings["total"]),
                 "hostIngress": settings["hostIngress"],
             },
-            policy={"enable": settings["enable"], "namespaces": [{"match": ["*"], **namespace}]},
+            policy={
+                "enable": settings["enable"],
+                "namespaces": [{"match": ["*"], "levels": ALL_LEVELS, **namespace}],
+            },
             limits={"withinNode": settings["withinNode"]},
             backends=[self._backend],
             workloads=[{"name": self._marker, "match": {"unit": "netqos-absent.service"}}],

@@ -202,7 +202,9 @@ def test_a_typical_configuration() -> None:
         guarantee=PerDirection(tx=Percent(30), rx=Percent(30)),
         ceiling=PerDirection(tx=Percent(80), rx=Percent(80)),
     )
-    assert settings.namespaces == (NamespaceRule(match=("prod-*",), minimum=True, dscp=((0, 63),)),)
+    assert settings.namespaces == (
+        NamespaceRule(match=("prod-*",), levels=frozenset(Level), minimum=True, dscp=((0, 63),)),
+    )
     assert settings.workloads[0].match == WorkloadMatch(addresses=("10.88.0.10", "fd00:88::10"))
     assert replace(
         settings, node_name=None, uplinks=None, bandwidth=NO_LIMITS, namespaces=None, workloads=(), places={}

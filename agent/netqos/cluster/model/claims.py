@@ -11,7 +11,7 @@ from netqos.cluster.model.keys import GROUP_ANNOTATION
 from netqos.cluster.model.kinds import Defaults
 from netqos.engine.pods.batch import is_exempt
 from netqos.engine.pods.level import BATCH_PODS, KUBERNETES_CLASS
-from netqos.engine.pods.namespace_policy import permissions_in
+from netqos.engine.pods.namespace_policy import allowed_levels
 from netqos.engine.pods.resolve import PodContext, ResolvedPod, resolve_pod
 from netqos.koordinator.annotations import (
     CNI_ANNOTATIONS,
@@ -213,7 +213,7 @@ def _claim(inputs: _Inputs) -> Claim:
         sets_level=NET_QOS_CLASS in facts.annotations or QOS_CLASS in facts.labels,
         sets_limit=parsed.limits.map(bool),
         host_network=facts.host_network,
-        allowed_levels=permissions_in(settings, facts.namespace).rule.levels,
+        allowed_levels=allowed_levels(settings, facts.namespace),
     )
 
 

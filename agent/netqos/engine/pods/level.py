@@ -97,7 +97,7 @@ def choose_level(
         level=chosen.result or DEFAULT_LEVEL,
         source=chosen.source,
         choices=choices,
-        allowed=access.rule.levels,
+        allowed=access.levels,
         findings=tuple(_not_allowed(facts, line) for line in rejected if line.source not in unparsable),
     )
 

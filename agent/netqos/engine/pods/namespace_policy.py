@@ -12,7 +12,7 @@ from netqos.model.inputs import NO_SHARED_LIMITS, NamespaceRule
 from netqos.model.levels import Level
 from netqos.model.rules import Rule
 from netqos.model.texts import join_alternatives
-from netqos.settings.values import DEFAULT_NAMESPACE, Settings
+from netqos.settings.values import DEFAULT_NAMESPACE, KOORDINATOR_NAMESPACE, Settings
 
 NOT_ALLOWED = "not-allowed"
 DSCP_FOR_ALL = ((0, 39),)
@@ -25,14 +25,14 @@ class Permissions:
 
     place: str
     rule: NamespaceRule
+    levels: frozenset[Level]
 
     def refuse_level(self, level: Level) -> str:
         """Return the reason why a level is forbidden, or an empty string if it is allowed."""
-        if level in self.rule.levels:
+        if level in self.levels:
             return ""
         names = (
-            join_alternatives([allowed.name.lower() for allowed in Level if allowed in self.rule.levels])
-            or "none"
+            join_alternatives([allowed.name.lower() for allowed in Level if allowed in self.levels]) or "none"
         )
         return f"{level.name.lower()} is not allowed in {self.place}; allowed: {names}"
 
@@ -47,26 +47,38 @@ def permissions_of(
     rules: tuple[NamespaceRule, ...] | None,
     system_namespaces: tuple[str, ...],
     own_namespace: str = DEFAULT_NAMESPACE,
+    *,
+    is_workload: bool = False,
 ) -> Permissions:
     """Return the permissions from the first rule that matches `name`, or the default.
 
-    The default allows every level everywhere, but minimums and DSCP values of 40 and above only in system namespaces.
-    These and netqos's own namespace get a default level and shared limits only from a rule that spells out their name.
+    Unless that rule names the levels, L0 is only for the system namespaces, netqos's own and Koordinator's, and for
+    workloads, which the node's owner configures. Without a rule, minimums and DSCP values of 40 and above are only for
+    system namespaces. These and netqos's own namespace get a default level and shared limits only from a rule that
+    spells out their name.
     """
-    place = f"namespace {name}"
     is_system = name in system_namespaces
-    for rule in rules or ():
-        if any(fnmatchcase(name, glob) for glob in rule.match):
-            is_spared = (is_system or name == own_namespace) and name not in rule.match
-            spared = replace(rule, default_level=None, shared_limits=NO_SHARED_LIMITS)
-            return Permissions(place=place, rule=spared if is_spared else rule)
+    is_reserved = is_system or name == own_namespace
     dscp = DSCP_FOR_SYSTEM if is_system else DSCP_FOR_ALL
-    return Permissions(place=place, rule=NamespaceRule(match=(name,), minimum=is_system, dscp=dscp))
+    matching = (rule for rule in rules or () if any(fnmatchcase(name, glob) for glob in rule.match))
+    rule = next(matching, NamespaceRule(match=(name,), minimum=is_system, dscp=dscp))
+    if is_reserved and name not in rule.match:
+        rule = replace(rule, default_level=None, shared_limits=NO_SHARED_LIMITS)
+    is_trusted = is_reserved or is_workload or name == KOORDINATOR_NAMESPACE
+    levels = frozenset(Level) if is_trusted and rule.levels is None else rule.tenant_levels
+    return Permissions(place=f"namespace {name}", rule=rule, levels=levels)
 
 
-def permissions_in(settings: Settings, name: str) -> Permissions:
+def permissions_in(settings: Settings, name: str, *, is_workload: bool = False) -> Permissions:
     """Return the permissions of a namespace or workload under these settings."""
-    return permissions_of(name, settings.namespaces, settings.system_namespaces, settings.own_namespace)
+    return permissions_of(
+        name, settings.namespaces, settings.system_namespaces, settings.own_namespace, is_workload=is_workload
+    )
+
+
+def allowed_levels(settings: Settings, namespace: str) -> frozenset[Level]:
+    """Return the levels that the pods of a namespace may choose."""
+    return permissions_in(settings, namespace).levels
 
 
 def allowed_rules(

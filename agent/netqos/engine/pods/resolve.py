@@ -104,7 +104,7 @@ def resolve_pod(facts: PodFacts, context: PodContext) -> ResolvedPod:
     settings = context.settings
     override = context.overrides.get(facts.uid)
     parsed = _parse(facts, settings)
-    access = permissions_in(settings, facts.namespace or facts.name)
+    access = permissions_in(settings, facts.namespace or facts.name, is_workload=not facts.namespace)
     selector = matching_selector(
         facts, settings.batch_pods, previous=context.last_good.batch_selectors.get(facts.uid, "")
     )

@@ -10,12 +10,13 @@ from netqos.cluster.admission.mutation import SPREAD_TERM, with_defaults, with_r
 from netqos.cluster.admission.pods import Membership, Scope, judge_pod, judge_template
 from netqos.cluster.model.claims import claim_of
 from netqos.cluster.model.kinds import Defaults, ProjectSpec
+from netqos.model.inputs import NamespaceRule
 from netqos.model.levels import Level
 from netqos.settings.values import Settings
 from testbed.cluster.objects import pod
 from tests.cluster.admission.calls import CLASS, EGRESS, EGRESS_MBPS, LEVEL, PROTECTED, rule, toleration
 
-SETTINGS = Settings()
+SETTINGS = Settings(namespaces=(NamespaceRule(match=("*",), levels=frozenset(Level)),))
 BURSTABLE = [{"name": "main", "resources": {"requests": {"cpu": "1"}}}]
 
 
@@ -50,7 +51,9 @@ def test_tolerations(given, granted, passes):
 def test_levels_follow_the_agents_configuration():
     labelled = pod("web", labels={CLASS: "LSE"})
     assert not judge_pod(labelled, None, scope()).refusals
-    assert judge_pod(labelled, None, scope(Settings(classes={"LSE": Level.L0}))).refusals
+    assert judge_pod(
+        labelled, None, scope(Settings(namespaces=SETTINGS.namespaces, classes={"LSE": Level.L0}))
+    ).refusals
     critical = pod("web", priorityClassName="system-node-critical")
     assert not judge_pod(critical, None, scope()).refusals
     assert judge_pod(critical, None, scope(Settings(system_namespaces=("shop",)))).refusals

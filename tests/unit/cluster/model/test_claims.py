@@ -8,13 +8,14 @@ import pytest
 
 from netqos.cluster.model.claims import claim_of, resolve, to_mbps
 from netqos.cluster.model.kinds import Defaults
+from netqos.model.inputs import NamespaceRule
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.settings.loader import parse_documents
 from netqos.settings.values import Settings
 
 EGRESS, NETWORK_QOS = "koordinator.sh/egress-bandwidth", "koordinator.sh/networkQOS"
 LEVEL, CLASS = "koordinator.sh/net-qos-class", "koordinator.sh/qosClass"
-SETTINGS = Settings()
+SETTINGS = Settings(namespaces=(NamespaceRule(match=("shop",), levels=frozenset(Level)),))
 DEFAULTS = Defaults.model_validate({"level": "l1", "egress": "50M", "ingress": "60M", "group": "search"})
 
 
@@ -39,7 +40,9 @@ def test_the_limit_follows_the_agents_precedence_and_a_percentage_is_no_claim(an
 
 
 def test_the_level_follows_the_configured_table():
-    settings = parse_documents([("netqos.yaml", "classes: {LS: l0}")])
+    settings = parse_documents(
+        [("netqos.yaml", "{classes: {LS: l0}, policy: {namespaces: [{match: [shop], levels: [l0]}]}}")]
+    )
     assert claim(labels={CLASS: "LS"}).level is Level.L1
     assert claim(labels={CLASS: "LS"}, settings=settings).level is Level.L0
     assert claim().level is Level.L2
@@ -85,7 +88,7 @@ def test_a_minimum_counts_under_the_level_that_its_rule_gets(limit, default, exp
         listed = [{"action": name, "value": value} for name, value in actions.items()]
         return {"matchs": [{"type": "ip", "expr": network}], "actions": listed}
 
-    policy = {"policy": {"namespaces": [{"match": ["shop"], "minimum": True}]}}
+    policy = {"policy": {"namespaces": [{"match": ["shop"], "levels": ["l0", "l2"], "minimum": True}]}}
     rules = [
         rule("10.0.0.0/8", bandwidth_min="5M", **{"qos-class": "l0"}),
         rule("11.0.0.0/8", bandwidth_min="2M"),

@@ -27,6 +27,8 @@ from netqos.cluster.quota.resync import QuotaResync
 from netqos.cluster.state.context import create_context
 from netqos.cluster.state.options import Options
 from netqos.cluster.state.watches import create_informers
+from netqos.model.inputs import NamespaceRule
+from netqos.model.levels import Level
 from netqos.settings.values import Settings
 from testbed.apiserver.client import ApiError
 
@@ -44,6 +46,10 @@ def merged(document, patch):
         if value is None:
             del result[key]
     return result
+
+
+L0_FOR_ALL = Settings(namespaces=(NamespaceRule(match=("*",), levels=frozenset(Level)),))
+"""Settings under which only the projects' grants restrict the levels."""
 
 
 class Replica:
@@ -98,7 +104,7 @@ class Simulation:
             monkeypatch.setattr(quota_review, "_VIEW_LAG_S", 0)
             monkeypatch.setattr(quota_review, "_RECOUNT_S", 0)
         self.run = self._stack.enter_context(runner).run
-        self.replicas = [Replica(self, settings or Settings()) for _ in range(replicas)]
+        self.replicas = [Replica(self, settings or L0_FOR_ALL) for _ in range(replicas)]
         self.context = self.replicas[0].context
         self.resources = {resource.plural: resource for resource in (*self.replicas[0].informers, EVENTS)}
         self.leader = QuotaResync(self.context, self._stack)

@@ -6,9 +6,11 @@ from dataclasses import replace
 
 import pytest
 
+from netqos.engine.pods.namespace_policy import allowed_levels
 from netqos.model.composed import Choice
 from netqos.model.inputs import KubernetesQos, NamespaceRule, PodFacts
 from netqos.model.levels import Level
+from netqos.settings.loader import parse_documents
 from netqos.settings.values import Settings
 from tests.unit.engine.given import SETTINGS, codes, composed, only, override, pod, workload
 
@@ -45,11 +47,16 @@ def level_of(facts: PodFacts, settings: Settings = SETTINGS) -> tuple[Level, str
             "label koordinator.sh/qosClass",
             id="Guaranteed labelled BE",
         ),
-        pytest.param(pod(labels=label("SYSTEM")), Level.L0, "label koordinator.sh/qosClass", id="SYSTEM"),
+        pytest.param(
+            pod("kube-system/a", labels=label("SYSTEM")),
+            Level.L0,
+            "label koordinator.sh/qosClass",
+            id="SYSTEM",
+        ),
         pytest.param(pod(labels=label("LSE")), Level.L1, "label koordinator.sh/qosClass", id="LSE"),
         pytest.param(pod(labels=label("LSR")), Level.L1, "label koordinator.sh/qosClass", id="LSR"),
         pytest.param(
-            pod("prod/a", CLASS, labels=label("BE")),
+            pod("kube-system/a", CLASS, labels=label("BE")),
             Level.L0,
             "annotation koordinator.sh/net-qos-class",
             id="annotation over label",
@@ -111,7 +118,7 @@ def test_a_rejected_choice_has_the_message_of_its_finding() -> None:
 
 def test_the_table_of_classes_can_be_changed() -> None:
     settings = replace(SETTINGS, classes={"LS": Level.L0, "BE": Level.L2})
-    assert level_of(pod(labels=label("LS")), settings)[0] is Level.L0
+    assert level_of(pod("kube-system/a", labels=label("LS")), settings)[0] is Level.L0
     assert level_of(pod(labels=label("LSR")), settings) == (Level.L1, "kubernetes class", ["invalid-level"])
 
 
@@ -124,7 +131,7 @@ def test_system_pods_can_be_switched_off_and_namespaces_changed() -> None:
 
 
 RULES = (
-    NamespaceRule(match=("prod-*",)),
+    NamespaceRule(match=("prod-*",), levels=frozenset(Level)),
     NamespaceRule(match=("batch", "web"), levels=frozenset({Level.L2})),
     NamespaceRule(match=("*",), levels=frozenset({Level.L1, Level.L2})),
 )
@@ -162,9 +169,24 @@ def test_the_namespace_policy_restricts_levels(facts: PodFacts, level: Level, fi
     assert (level_choice[0], level_choice[2]) == (level, findings)
 
 
-def test_namespaces_without_a_rule_have_the_default() -> None:
-    settings = replace(SETTINGS, namespaces=RULES[:2])
-    assert level_of(pod("other/a", CLASS), settings)[0] is Level.L0
+@pytest.mark.parametrize(
+    "entries", ["null", "[]", "[{match: [other], levels: [l0]}]", "[{match: ['*'], defaultLevel: l1}]"]
+)
+def test_l0_is_closed_to_tenants_unless_an_entry_names_it(entries):
+    parsed = parse_documents([("netqos.yaml", f"policy: {{namespaces: {entries}}}")])
+    settings = replace(SETTINGS, namespaces=parsed.namespaces, own_namespace="qos")
+    for namespace in ("kube-system", "qos", "koordinator-system"):
+        assert allowed_levels(settings, namespace) == set(Level)
+        assert level_of(pod(f"{namespace}/a", CLASS), settings)[0] is Level.L0
+    for namespace in ("shop", "netqos-system"):
+        assert allowed_levels(settings, namespace) == {Level.L1, Level.L2}
+        level, _, findings = level_of(pod(f"{namespace}/a", CLASS), settings)
+        assert (level, findings) == (Level.L1, ["not-allowed"])
+    assert level_of(workload("shop", direct_level=Level.L0), settings) == (Level.L0, "workload", [])
+
+
+def test_an_entry_that_names_its_levels_also_binds_the_system_namespaces():
+    assert allowed_levels(RESTRICTED, "kube-system") == {Level.L1, Level.L2}
 
 
 def test_an_override_is_first_and_not_bound_by_namespaces() -> None:

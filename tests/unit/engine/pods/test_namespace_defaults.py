@@ -181,7 +181,8 @@ def test_a_host_network_pod_that_passes_a_limit_gets_a_warning(name, annotations
     [
         ("defaultLevel: l2, levels: [l2]", []),
         ("levels: [l2]", ["l1 by default"]),
-        ("defaultLevel: l2", ["l0 by request", "l1 by request"]),
+        ("defaultLevel: l2", ["l1 by request"]),
+        ("defaultLevel: l2, levels: [l0, l1, l2]", ["l0 by request", "l1 by request"]),
     ],
 )
 def test_check_config_names_the_levels_without_a_shared_limit(keys, escapes):

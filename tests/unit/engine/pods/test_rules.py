@@ -40,7 +40,8 @@ def rules_of(facts: PodFacts, settings: Settings = SETTINGS) -> tuple[tuple[Rule
 @pytest.mark.parametrize(
     ("name", "requested", "kept", "findings"),
     [
-        ("prod/a", item(qos_class="l0"), Rule(matches=(LAN,), level=Level.L0), []),
+        ("prod/a", item(qos_class="l0"), None, ["not-allowed"]),
+        ("kube-system/a", item(qos_class="l0"), Rule(matches=(LAN,), level=Level.L0), []),
         ("prod/a", item(dscp=0), Rule(matches=(LAN,), dscp=0), []),
         ("kube-system/a", item(dscp=63), Rule(matches=(LAN,), dscp=63), []),
         ("kube-system/a", item(dscp=0), Rule(matches=(LAN,), dscp=0), []),
@@ -58,7 +59,7 @@ def rules_of(facts: PodFacts, settings: Settings = SETTINGS) -> tuple[tuple[Rule
         ("kube-system/a", item(bandwidth_min="1M"), Rule(matches=(LAN,), minimum_bps=1 * M), []),
     ],
 )
-def test_by_default_only_system_namespaces_get_minimums_and_high_dscp(
+def test_by_default_only_system_namespaces_get_l0_minimums_and_high_dscp(
     name: str, requested: dict[str, object], kept: Rule | None, findings: list[str]
 ) -> None:
     assert rules_of(ruled(name, requested)) == (() if kept is None else (kept,), findings)
