@@ -93,6 +93,7 @@ nav:
       - Threat model: SECURITY.md
       - Controller:
           - cluster/README.md
+          - cluster/first-quota.md
           - Resources and flags: cluster/reference.md
           - cluster/admission.md
           - cluster/quotas.md
