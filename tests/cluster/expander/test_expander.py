@@ -30,13 +30,15 @@ def test_full_and_congested_domains_get_no_nodes(own_controllers, objects, plane
     wait_until(lambda: plane.api.get(events)["items"])
 
     # A reservation holds across replicas, is made once for a set of pods, and ends when the nodes appear.
-    zone, first, second = zones.add(maxNodes=3), zones.pending(), zones.pending()
+    zones.delete_waiting_pods()
+    zone, first = zones.add(maxNodes=3), zones.pending()
     assert zones.ask({zone: 3}, first) == []
     assert [zones.ask({zone: 2}, first, replica=replica_index) for replica_index in (0, 1)] == [
         [zone],
         [zone],
     ]
     assert zones.reserved(zone) == [2]
+    second = zones.pending()
     assert zones.ask({zone: 1}, second, replica=1) == []
     zones.grow(zone, total=2)
     assert zones.ask({zone: 1}, second) == []
@@ -112,6 +114,7 @@ def test_only_the_controllers_own_capacity_quotas_are_repaired_and_deleted(own_c
     edit = {"selector": {"matchLabels": {"x": "y"}, "matchExpressions": expressions}}
     plane.api.patch(path, {"spec": {**edit, "limits": {"resources": {"cpu": 7}}}})
     # The periodic pass may repair the edit before the expander reads it.
+    zones.delete_waiting_pods()
     pods = zones.pending()
     assert zones.ask({zone: 10}, pods) == [] or plane.find(path)["spec"] == own["spec"]
     plane.api.delete(f"{DOMAINS}/{taken}")

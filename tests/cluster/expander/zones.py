@@ -47,6 +47,11 @@ class Zones:
         name = dict(fields(metadata))[1].decode()
         self.plane.api.delete(pods_path(self.namespace, name))
 
+    def delete_waiting_pods(self):
+        """Delete the pods without a node in all namespaces, since each of them can keep a node reserved."""
+        for waiting in self.plane.api.get("/api/v1/pods", fieldSelector="spec.nodeName=")["items"]:
+            self.plane.api.delete(pods_path(waiting["metadata"]["namespace"], waiting["metadata"]["name"]))
+
     def ask(self, counts, pods, *, replica=0, numbers=NEW):
         request = encode_request(
             [(zone, count, pods) for zone, count in counts.items()], self.templates, numbers

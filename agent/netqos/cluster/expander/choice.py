@@ -16,9 +16,8 @@ class DomainState:
     """The room in a NetworkDomain. A limit that the domain does not set is infinite.
 
     `nodes` counts the existing nodes. `reserved` counts those expected, and `reserved_bps` the claims of the pods
-    that wait for them, both by the reservation's key. They leave out the request's own pods, and `released` has the
-    keys under which those were reserved. `is_capped` is set if a CapacityQuota makes the autoscaler itself stay within
-    `max_nodes`.
+    that wait for them, both by the reservation's key. `is_capped` is set if a CapacityQuota makes the autoscaler itself
+    stay within `max_nodes`.
     """
 
     name: str
@@ -28,7 +27,6 @@ class DomainState:
     nodes: int
     reserved: Mapping[str, int]
     reserved_bps: Mapping[str, PerDirection[int]] = field(default_factory=dict)
-    released: frozenset[str] = frozenset()
     is_congested: bool = False
     is_capped: bool = False
 
@@ -49,7 +47,6 @@ class Choice:
 
     options: Sequence[Option]
     domains: Sequence[DomainState]
-    key: str
     count: int
     claims_bps: PerDirection[int]
     fits_whole: bool
@@ -130,14 +127,13 @@ def _fill(option: Option, domains: Sequence[DomainState]) -> tuple[int, PerDirec
 def _choice(options: Sequence[Option], domains: Sequence[DomainState]) -> Choice:
     whole = [option for option in options if _fill(option, domains)[0] == sum(option.claims_bps.values())]
     options = whole or options
-    largest = max(options, key=lambda option: (option.count, option.pods_key))
-    count = min([largest.count, *(domain.max_nodes - domain.taken for domain in domains)])
+    largest = max(option.count for option in options)
+    count = min([largest, *(domain.max_nodes - domain.taken for domain in domains)])
     filled_bps = [_fill(option, domains)[1] for option in options]
     claims_bps = PerDirection(tx=max(bps.tx for bps in filled_bps), rx=max(bps.rx for bps in filled_bps))
     return Choice(
         options=options,
         domains=domains,
-        key=largest.pods_key,
         count=int(count),
         claims_bps=claims_bps,
         fits_whole=bool(whole),
@@ -147,14 +143,12 @@ def _choice(options: Sequence[Option], domains: Sequence[DomainState]) -> Choice
 def _room(choice: Choice) -> tuple[float, ...]:
     """Order choices by bandwidth in the directions that the pods claim, then by free nodes, then by fewest nodes.
 
-    A choice that held the reservation for the same pods comes first, so that a repeated request gets the same answer.
-    Those that fit whole come next.
+    The choices that fit whole come before all others.
     """
     claims = [claim for option in choice.options for claim in option.claims_bps]
     claimed = [direction for direction in Direction if any(claim[direction] for claim in claims)]
     domains = choice.domains
     return (
-        sum(choice.key in domain.released for domain in domains),
         choice.fits_whole,
         min((domain.free_bps(direction) for domain in domains for direction in claimed), default=math.inf),
         min((domain.max_nodes - domain.taken for domain in domains), default=math.inf),

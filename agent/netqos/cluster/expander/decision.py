@@ -12,15 +12,18 @@ from netqos.cluster.expander import scale_ups
 from netqos.cluster.expander.capacity_quotas import read_managed
 from netqos.cluster.expander.choice import Drop
 from netqos.cluster.expander.plan import Plan, plan
+from netqos.cluster.expander.release import is_asked_again
 from netqos.cluster.expander.wire import Option
 from netqos.cluster.model.documents import Json
 from netqos.cluster.model.kinds import parse_domain
-from netqos.cluster.model.resources import DOMAINS
+from netqos.cluster.model.records import Pod, is_finished, parse_pod
+from netqos.cluster.model.resources import DOMAINS, PODS
 from netqos.cluster.state.context import Context
 from netqos.telemetry.logs import get_logger
 
 _PATIENCE_S = 2.5
 """The autoscaler keeps every option after 5 s, so a choice without a reservation is better than a late one."""
+_LIST_PODS_S = 1.0
 
 _LOG = get_logger("netqos.cluster.expander")
 
@@ -34,7 +37,9 @@ async def decide(context: Context, options: Sequence[Option]) -> Sequence[Option
             answer = await _plan_and_reserve(context, options, quotas)
     except (ApiError, TimeoutError) as problem:
         _LOG.warning("scale-up-not-reserved", reason=str(problem) or "the API server did not answer in time")
-        answer = plan(options, context.view, context.view.domains.values(), quotas, now_s=time.time())
+        view = context.view
+        domains = list(view.domains.values())
+        answer = plan(options, view, domains, quotas, waiting=view.unbound_pods(), now_s=time.time())
     _report(context, answer.drops)
     if not context.options.is_enforcing:
         return options
@@ -45,11 +50,15 @@ async def decide(context: Context, options: Sequence[Option]) -> Sequence[Option
 
 async def _plan_and_reserve(context: Context, options: Sequence[Option], quotas: Mapping[str, Json]) -> Plan:
     """Decide on domains read from the API server, because the other replica may just have reserved in them."""
+    now_s = time.time()  # part of the reservation's key, which must be the same in each attempt
+    waiting = None
     while True:
         domains = {
             domain.name: domain for domain in map(parse_domain, await context.home.list(DOMAINS.path()))
         }
-        answer = plan(options, context.view, domains.values(), quotas, now_s=time.time())
+        if waiting is None and is_asked_again(options, domains.values()):
+            waiting = await _list_waiting_pods(context)
+        answer = plan(options, context.view, list(domains.values()), quotas, waiting=waiting, now_s=now_s)
         try:
             for name, entries in answer.entries.items() if context.options.is_enforcing else ():
                 await scale_ups.write(context.home, domains[name], entries)
@@ -59,6 +68,19 @@ async def _plan_and_reserve(context: Context, options: Sequence[Option], quotas:
             context.metrics.ledger_conflicts.inc()
         else:
             return answer
+
+
+async def _list_waiting_pods(context: Context) -> list[Pod] | None:
+    """Read the pods without a node, or return None. The watch may not yet have a pod that the autoscaler has."""
+    try:
+        async with asyncio.timeout(_LIST_PODS_S):
+            documents = await context.home.list(PODS.path(), query={"fieldSelector": "spec.nodeName="})
+    except (ApiError, TimeoutError) as problem:
+        _LOG.warning(
+            "scale-ups-not-released", error=str(problem) or "the waiting pods were not listed in time"
+        )
+        return None
+    return [parse_pod(document, context.settings) for document in documents if not is_finished(document)]
 
 
 def _report(context: Context, drops: Iterable[Drop]) -> None:

@@ -5,24 +5,24 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
-from netqos.cluster.expander import pod_sets, scale_ups
+from netqos.cluster.expander import scale_ups
 from netqos.cluster.expander.capacity_quotas import has_condition, is_capped
 from netqos.cluster.expander.choice import Choice, DomainState, Drop, rank
-from netqos.cluster.expander.pod_sets import PodSet
 from netqos.cluster.expander.release import Released, Request
-from netqos.cluster.expander.scale_ups import FIELD, Census
+from netqos.cluster.expander.scale_ups import FIELD, Approved, Census
 from netqos.cluster.expander.wire import Option
 from netqos.cluster.model.documents import Json, mapping
 from netqos.cluster.model.kinds import Capacity, Domain
 from netqos.cluster.model.placement import Mode
+from netqos.cluster.model.records import Pod
 from netqos.cluster.placement.room import Rooms
 from netqos.cluster.state.view import View
 from netqos.model.levels import PerDirection
 
 MAX_LISTED_PODS = 10_000
-"""The most pods that a domain's entries list, in 53 kB. An entry that would list more is known only by its key."""
+"""The most pods that a domain's entries list, in 53 kB. Beyond that, an entry lists only some of its pods."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,17 +40,21 @@ class Plan:
 def plan(
     options: Sequence[Option],
     view: View,
-    domains: Iterable[Domain],
+    domains: Sequence[Domain],
     quotas: Mapping[str, Json],
     *,
+    waiting: Iterable[Pod] | None,
     now_s: float,
 ) -> Plan:
-    """Decide on `domains`, which may be newer than the view's. `quotas` are the controller's CapacityQuotas."""
+    """Decide on `domains` and the `waiting` pods, which may be newer than the view's.
+
+    `quotas` are the controller's CapacityQuotas. Without `waiting`, no reservation shrinks.
+    """
     rooms = Rooms(view)
     census = Census(view.nodes.values(), rooms, now_s)
-    request = Request(options, view, census)
+    request = Request(options, domains, waiting, census)
     releases = {domain.name: request.release(domain) for domain in domains if domain.spec is not None}
-    states = [_state(released, view, rooms, census, quotas=quotas) for released in releases.values()]
+    states = [_state(released.domain, view, rooms, census, quotas=quotas) for released in releases.values()]
     choices, drops = rank(options, states)
     if not choices:
         return Plan(kept=(), drops=drops, entries={})
@@ -58,7 +62,7 @@ def plan(
     offered = [state for state in states if any(map(state.selector.matches, templates))]
     best = choices[0]
     entries = {
-        name: {**releases[name].changes, best.key: entry}
+        name: {**releases[name].changes, request.key: entry}
         for name, entry in _new_entries(best, offered, releases, census).items()
     }
     for name, released in releases.items():
@@ -68,9 +72,8 @@ def plan(
 
 
 def _state(
-    released: Released, view: View, rooms: Rooms, census: Census, *, quotas: Mapping[str, Json]
+    domain: Domain, view: View, rooms: Rooms, census: Census, *, quotas: Mapping[str, Json]
 ) -> DomainState:
-    domain = released.domain
     spec = domain.spec
     assert spec is not None
     used = rooms.domain_usage(domain.name)
@@ -87,7 +90,6 @@ def _state(
         nodes=used["nodes"],
         reserved={key: scale_up.nodes for key, scale_up in expected.items()},
         reserved_bps={key: scale_up.claims_bps for key, scale_up in expected.items()},
-        released=frozenset(key for key, entry in released.changes.items() if entry is None),
         is_congested=has_condition(domain.status, "Congested"),
         is_capped=is_capped(domain, quotas),
     )
@@ -96,32 +98,41 @@ def _state(
 def _new_entries(
     choice: Choice, offered: Sequence[DomainState], releases: Mapping[str, Released], census: Census
 ) -> dict[str, Json]:
-    """Return the choice's entry for each of its domains. It lists the pods of all options that may be taken."""
+    """Return the choice's entry for each of its domains."""
     if not choice.count:
         return {}
-    pods = pod_sets.union(option.pods for option in choice.options)
-    if len({option.pods_key for option in choice.options}) > 1:
-        # A request for one option's pods says nothing about another option's nodes, so deleted pods must free none.
-        pods = replace(pods, version=None)
-    among = [domain.name for domain in offered]
-    earlier: Counter[str] = Counter()
-    for domain in offered:
-        earlier |= Counter(domain.reserved)  # overlapping domains have entries for the same nodes
-    among_target = census.size(among).nodes + earlier.total() + choice.count
-    return {
-        domain.name: scale_ups.new_entry(
+    entries = {}
+    for domain in choice.domains:
+        # Balancing would pass `maxNodes` in a domain without a CapacityQuota, so it must be off there. Nodes that join
+        # another domain are then not part of this scale-up.
+        may_be_split = domain.is_capped or domain.max_nodes == math.inf
+        among = offered if may_be_split else [domain]
+        names = [other.name for other in among]
+        earlier: Counter[str] = Counter()
+        for other in among:
+            earlier |= Counter(other.reserved)  # overlapping domains have entries for the same nodes
+        entries[domain.name] = scale_ups.new_entry(
             nodes=choice.count,
             target=domain.taken + choice.count,
-            among=among,
-            among_target=among_target,
+            among=names,
+            among_target=census.size(names).nodes + earlier.total() + choice.count,
             claims_bps=choice.claims_bps,
-            pods=pods if _can_list(releases[domain.name].domain, pods) else PodSet(),
+            options=_approved(choice.options, releases[domain.name].domain),
+            invented=max(option.invented_pods for option in choice.options),
+            overlaps=not may_be_split and any(domain.reserved.values()),
             now_s=census.now_s,
         )
-        for domain in choice.domains
-    }
+    return entries
 
 
-def _can_list(domain: Domain, pods: PodSet) -> bool:
-    listed = sum(len(pod_sets.parse_pods(entry).digests) for entry in mapping(domain.status, FIELD).values())
-    return listed + len(pods.digests) <= MAX_LISTED_PODS
+def _approved(options: Sequence[Option], domain: Domain) -> list[Approved]:
+    """Merge the options that have the same pods, and list as many of their pods as the domain has room for."""
+    nodes_by_pods: Counter[frozenset[bytes]] = Counter()
+    for option in options:
+        nodes_by_pods[option.pods] = max(nodes_by_pods[option.pods], option.count)
+    entries = mapping(domain.status, FIELD).values()
+    listed = sum(len(earlier.pods) for entry in entries for earlier in scale_ups.approved_options(entry))
+    most = max(0, MAX_LISTED_PODS - listed) // len(nodes_by_pods)
+    return [
+        Approved(nodes=nodes, pods=frozenset(sorted(pods)[:most])) for pods, nodes in nodes_by_pods.items()
+    ]

@@ -1,35 +1,33 @@
-"""Take the pods that the autoscaler asks for again out of their earlier reservations. No I/O.
+"""Free the reserved nodes that the autoscaler has given up, as when a spot group has no machines. No I/O.
 
-The autoscaler lists a pod only if no node that it still expects has room for it. So the pod's earlier reservation is
-void, in whichever domain. The other pods of that reservation may still get their nodes: each one that waits keeps its
-claim and one node, as far as the reservation had them.
+The autoscaler never reports a failed node. In each loop it packs all waiting pods anew, in any order, onto the nodes
+that it still expects, and asks for the pods that are left over. So a pod that it asks for again may only have lost its
+place to another pod. But that pod fits on an empty node of its reservation, so none of the expected nodes is empty.
+Hence the rule: such a reservation expects at most one node for each waiting pod that is *not* in the request.
 
-Say four pods of 250M have reserved four nodes, and no node comes. One pod is deleted, and the autoscaler asks again for
-two. The reservation shrinks to one node and 250M for the fourth pod, and the request is judged beside that.
+Say four pods have reserved four nodes. If two more pods arrive and the autoscaler asks for any two of the six, four
+pods are not in the request, and all four nodes stay reserved. If no pod arrives and it asks for three of the four,
+one node stays reserved.
 """
 
 from __future__ import annotations
 
-import hashlib
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property
 
 from netqos.cluster.expander import pod_sets, scale_ups
-from netqos.cluster.expander.pod_sets import PodSet
 from netqos.cluster.expander.scale_ups import FIELD, Census, Expected
 from netqos.cluster.expander.wire import Option
-from netqos.cluster.ledgers.ledger import version_number
 from netqos.cluster.model.documents import Json, count, mapping
 from netqos.cluster.model.kinds import Domain
-from netqos.cluster.state.view import View
-from netqos.model.levels import Direction, PerDirection
+from netqos.cluster.model.records import Pod
+from netqos.model.levels import PerDirection
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Released:
-    """A domain without the request's pods, and the changed entries that make it so. None removes an entry."""
+    """A domain without the freed nodes, and the changed entries that make it so. None removes an entry."""
 
     domain: Domain
     changes: Mapping[str, Json | None]
@@ -37,82 +35,84 @@ class Released:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Remainder:
-    """The pods that stay in a reservation, and what they still expect."""
+    """The nodes that a reservation may still get, and the claims of the pods that may run on them."""
 
-    pods: PodSet
     nodes: int
     claims_bps: PerDirection[int]
 
 
-class Request:
-    """The pods of all options of one request."""
+def is_asked_again(options: Sequence[Option], domains: Iterable[Domain]) -> bool:
+    """Return whether a request has a pod of some reservation. Only then do the waiting pods matter."""
+    asked = _asked_pods(options)
+    entries = (entry for domain in domains for entry in mapping(domain.status, FIELD).values())
+    return any(_lists_any(entry, asked) for entry in entries)
 
-    def __init__(self, options: Sequence[Option], view: View, census: Census) -> None:
-        self._view = view
+
+class Request:
+    """One request of the autoscaler, and the waiting pods that it leaves out."""
+
+    def __init__(
+        self,
+        options: Sequence[Option],
+        domains: Sequence[Domain],
+        waiting: Iterable[Pod] | None,
+        census: Census,
+    ) -> None:
+        """`waiting` has the cluster's pods without a node. If it is None they are unknown, and no node is freed."""
         self._census = census
-        self._keys = {option.pods_key for option in options}
-        self._digests = pod_sets.union(option.pods for option in options).digests
+        asked = _asked_pods(options)
+        self.key = pod_sets.request_key(asked, census.now_s)
+        self._asked = frozenset() if waiting is None else asked
+        # The autoscaler ignores a pod with a scheduling gate.
+        others = [pod for pod in waiting or () if not pod.gates and pod_sets.digest_of(pod) not in asked]
+        # Overlapping domains have the same entry under the same key.
+        invented = {
+            key: scale_ups.invented_pods(entry)
+            for domain in domains
+            for key, entry in mapping(domain.status, FIELD).items()
+        }
+        self._other_pods = len(others) + sum(invented.values())
+        self._other_bps = PerDirection(
+            tx=sum(pod.claim.limit_bps.tx for pod in others),
+            rx=sum(pod.claim.limit_bps.rx for pod in others),
+        )
 
     def release(self, domain: Domain) -> Released:
         """Shrink or remove each of a domain's reservations that has a pod of the request."""
         entries = mapping(domain.status, FIELD)
         expected = scale_ups.expected(domain, self._census)
-        remainders = {
-            key: remainder
-            for key, rest in expected.items()
-            if (remainder := self._remainder(key, entries[key], rest)) is not None
-        }
-        if not remainders:
-            return Released(domain=domain, changes={})
+        remainders = {key: self._remainder(key, entries[key], rest) for key, rest in expected.items()}
         freed: Counter[int] = Counter()
-        for key, remainder in remainders.items():
-            freed[_target(entries[key])] += expected[key].nodes - remainder.nodes
-
-        changes: dict[str, Json | None] = dict.fromkeys(remainders)
         for key, rest in expected.items():
-            entry = entries[key]
+            freed[_target(entries[key])] += rest.nodes - remainders[key].nodes
+
+        changes: dict[str, Json | None] = {}
+        for key, rest in expected.items():
+            remainder = remainders[key]
             # A target includes the nodes of all earlier entries.
-            fewer = sum(nodes for target, nodes in freed.items() if target <= _target(entry))
-            if key not in remainders:
-                if fewer:
-                    changes[key] = self._lowered(entry, domain, fewer=fewer, absent=rest.nodes)
-            elif (remainder := remainders[key]).pods.digests:
-                lowered = self._lowered(entry, domain, fewer=fewer, absent=remainder.nodes)
-                changes[_remainder_key(key, remainder.pods)] = _shrunk(lowered, rest, remainder)
+            fewer = sum(nodes for target, nodes in freed.items() if target <= _target(entries[key]))
+            if fewer or remainder.claims_bps != rest.claims_bps:
+                lowered = self._lowered(entries[key], domain, fewer=fewer, absent=remainder.nodes)
+                changes[key] = _shrunk(lowered, rest, remainder)
         kept = {key: entry for key, entry in (entries | changes).items() if entry is not None}
         return Released(domain=replace(domain, status={**domain.status, FIELD: kept}), changes=changes)
 
-    def _remainder(self, key: str, entry: Json, rest: Expected) -> _Remainder | None:
-        """Return what stays of an entry, or None if it has no pod of the request."""
-        listed = pod_sets.parse_pods(entry)
-        # An entry without a list, as 0.8.0 writes them, is known only by the key of its whole set of pods.
-        is_asked_again = not listed.digests.isdisjoint(self._digests) if listed.digests else key in self._keys
-        if not is_asked_again:
-            return None
-        others = listed.digests - self._digests
-        claims_bps = rest.claims_bps
-        # A pod that the view lacks is gone only if the watch has come as far as its creation.
-        if listed.version is not None and version_number(self._view.pods.version) >= listed.version:
-            others = others.intersection(self._waiting_bps)
-            claims_bps = PerDirection(
-                tx=min(claims_bps.tx, self._claims_bps(others, Direction.TX)),
-                rx=min(claims_bps.rx, self._claims_bps(others, Direction.RX)),
-            )
-        return _Remainder(
-            pods=replace(listed, digests=others), nodes=min(rest.nodes, len(others)), claims_bps=claims_bps
+    def _remainder(self, key: str, entry: Json, rest: Expected) -> _Remainder:
+        if key == self.key:  # written by this request, before a conflict in another domain
+            return _Remainder(nodes=0, claims_bps=PerDirection(tx=0, rx=0))
+        if not _lists_any(entry, self._asked):
+            return _Remainder(nodes=rest.nodes, claims_bps=rest.claims_bps)
+        # The expander does not learn which option the autoscaler took, so the one with the most nodes left counts.
+        nodes = max(
+            option.nodes if option.pods.isdisjoint(self._asked) else min(option.nodes, self._other_pods)
+            for option in scale_ups.approved_options(entry)
         )
-
-    def _claims_bps(self, digests: frozenset[bytes], direction: Direction) -> int:
-        return sum(self._waiting_bps[digest][direction] for digest in digests)
-
-    @cached_property
-    def _waiting_bps(self) -> dict[bytes, PerDirection[int]]:
-        """The claims of the pods that wait for a node, by digest."""
-        claims_bps = {}
-        for pod in self._view.unbound_pods():
-            identity = pod_sets.identity(namespace=pod.namespace, name=pod.name, uid=pod.uid)
-            claims_bps[pod_sets.digest(identity)] = pod.claim.limit_bps
-        return claims_bps
+        claims_bps = rest.claims_bps
+        if not scale_ups.invented_pods(entry):
+            claims_bps = PerDirection(
+                tx=min(claims_bps.tx, self._other_bps.tx), rx=min(claims_bps.rx, self._other_bps.rx)
+            )
+        return _Remainder(nodes=min(rest.nodes, nodes), claims_bps=claims_bps)
 
     def _lowered(self, entry: Json, domain: Domain, *, fewer: int, absent: int) -> Json:
         """Lower an entry's targets by `fewer` nodes, but not so far that it expects less than `absent` nodes."""
@@ -126,24 +126,25 @@ class Request:
         }
 
 
+def _asked_pods(options: Sequence[Option]) -> frozenset[bytes]:
+    return frozenset().union(*(option.pods for option in options))
+
+
+def _lists_any(entry: object, pods: frozenset[bytes]) -> bool:
+    return any(not option.pods.isdisjoint(pods) for option in scale_ups.approved_options(entry))
+
+
 def _target(entry: Json) -> int:
     return count(entry, "target") or 0
 
 
-def _remainder_key(key: str, pods: PodSet) -> str:
-    """Derive a new key, because the request's own reservation may take the old one."""
-    return hashlib.sha256(key.encode() + b"".join(sorted(pods.digests))).hexdigest()[: len(key)]
-
-
-def _shrunk(entry: Json, rest: Expected, remainder: _Remainder) -> Json:
-    """Reduce an entry to its remainder. The nodes that have joined stay in it."""
+def _shrunk(entry: Json, rest: Expected, remainder: _Remainder) -> Json | None:
+    """Reduce an entry to its remainder, or return None if nothing is left. The nodes that have joined stay in it."""
     freed = rest.nodes - remainder.nodes
     nodes = entry["nodes"] - freed
     unstarted = rest.unstarted - freed
+    if not unstarted:
+        return None
     # Readers count the claims in proportion to the nodes that have not started.
     claims_bps = remainder.claims_bps.map(lambda bps: bps * nodes // unstarted)
-    return (
-        entry
-        | pod_sets.format_pods(remainder.pods)
-        | {"nodes": nodes, "claims": scale_ups.format_claims(claims_bps)}
-    )
+    return entry | {"nodes": nodes, "claims": scale_ups.format_claims(claims_bps)}

@@ -2,7 +2,8 @@
 
 An entry's `target` is the domain's size once this and all earlier scale-ups are complete, so the entries are used up
 in order as nodes join. The autoscaler may split the nodes over the groups that it offered, so `amongTarget` is the
-same figure for all their domains together, which are named in `among`. `pods` lists the pods that the nodes are for.
+same figure for all their domains together, which are named in `among`. `options` lists the approved options,
+each with its nodes and pods, and `inventedPods` counts the pods that only the autoscaler knows.
 """
 
 from __future__ import annotations
@@ -16,9 +17,9 @@ from http import HTTPStatus
 
 from netqos.cluster.api.client import ApiError, Client
 from netqos.cluster.api.store import Trigger
-from netqos.cluster.expander.pod_sets import PodSet, format_pods
+from netqos.cluster.expander.pod_sets import format_pods, parse_pods
 from netqos.cluster.ledgers.ledger import format_amounts, parse_amounts
-from netqos.cluster.model.documents import Json, count, format_time, mapping, parse_time, sequence, text
+from netqos.cluster.model.documents import Json, count, dig, format_time, mapping, parse_time, sequence, text
 from netqos.cluster.model.keys import STARTUP_TAINT
 from netqos.cluster.model.kinds import Domain
 from netqos.cluster.model.records import Node
@@ -33,7 +34,11 @@ FIELD = "scaleUps"
 LIFETIME_S = 15 * 60
 """The autoscaler's default --max-node-provision-time, after which it gives up on a node."""
 QUIET_S = 3 * 60
-"""The nodes of one scale-up join together. This long after the last, the autoscaler has probably cut the count."""
+"""The nodes of one scale-up join together. This long after the last, the autoscaler has probably cut the count.
+
+That does not hold once scale-ups overlap, because the nodes that have joined may be those of a faster group. So where
+only the expander keeps `maxNodes`, an entry that `overlaps` others makes all of them wait for their whole lifetime.
+"""
 
 _PRUNE_S = 30.0
 _LOG = get_logger("netqos.cluster.expander")
@@ -58,6 +63,14 @@ class Expected:
     nodes: int
     unstarted: int
     claims_bps: PerDirection[int]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Approved:
+    """An option that the autoscaler may have taken. `pods` has the digests of its pods, or of some of them."""
+
+    nodes: int
+    pods: frozenset[bytes]
 
 
 class Census:
@@ -93,7 +106,11 @@ class Census:
 
 def expected(domain: Domain, census: Census) -> dict[str, Expected]:
     """Return what each entry of a domain still waits for, leaving out the finished ones."""
-    rests = {key: _rest(entry, domain.name, census) for key, entry in mapping(domain.status, FIELD).items()}
+    entries = mapping(domain.status, FIELD)
+    may_end_early = not any(dig(entry, "overlaps") for entry in entries.values())
+    rests = {
+        key: _rest(entry, domain.name, census, may_end_early=may_end_early) for key, entry in entries.items()
+    }
     return {key: rest for key, rest in rests.items() if rest is not None}
 
 
@@ -102,7 +119,20 @@ def among(entry: object, domain: str) -> list[str]:
     return [name for name in sequence(entry, "among") if isinstance(name, str)] or [domain]
 
 
-def _rest(entry: object, domain: str, census: Census) -> Expected | None:
+def approved_options(entry: object) -> list[Approved]:
+    """Return the options of an entry. An entry of 0.9.0 or older has none, so no request shrinks it."""
+    return [
+        Approved(nodes=count(option, "nodes") or 0, pods=parse_pods(text(option, "pods")))
+        for option in sequence(entry, "options")
+    ]
+
+
+def invented_pods(entry: object) -> int:
+    """Return how many pods of an entry only the autoscaler knows."""
+    return count(entry, "inventedPods") or 0
+
+
+def _rest(entry: object, domain: str, census: Census, *, may_end_early: bool) -> Expected | None:
     nodes = count(entry, "nodes") or 0
     target = count(entry, "target") or 0
     among_target = count(entry, "amongTarget") or target
@@ -110,7 +140,7 @@ def _rest(entry: object, domain: str, census: Census) -> Expected | None:
     joint = census.size(among(entry, domain))
     absent = min(nodes, target - own.nodes, among_target - joint.nodes)
     unstarted = min(nodes, target - own.started, among_target - joint.started)
-    if 0 < absent < nodes and census.now_s - joint.newest_s > QUIET_S:
+    if may_end_early and 0 < absent < nodes and census.now_s - joint.newest_s > QUIET_S:
         absent, unstarted = 0, unstarted - absent
     if unstarted <= 0 or (parse_time(text(entry, "until")) or 0) <= census.now_s:
         return None
@@ -130,10 +160,12 @@ def new_entry(
     among: Collection[str],
     among_target: int,
     claims_bps: PerDirection[int],
-    pods: PodSet,
+    options: Iterable[Approved],
+    invented: int,
+    overlaps: bool,
     now_s: float,
 ) -> Json:
-    """Build an entry. It names every field, because it is merged into an earlier one for the same pods."""
+    """Build an entry. It names every field, because a second attempt merges it into the first one's."""
     return {
         "nodes": nodes,
         "target": target,
@@ -141,7 +173,9 @@ def new_entry(
         "amongTarget": among_target,
         "claims": format_claims(claims_bps),
         "until": format_time(now_s + LIFETIME_S),
-        **format_pods(pods),
+        "options": [{"nodes": option.nodes, "pods": format_pods(option.pods)} for option in options],
+        "inventedPods": invented or None,
+        "overlaps": overlaps or None,
     }
 
 

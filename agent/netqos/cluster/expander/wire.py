@@ -7,7 +7,6 @@ the fields that the expander needs, and is built at import, so the wheel needs n
 
 from __future__ import annotations
 
-import hashlib
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
@@ -19,8 +18,6 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.message import DecodeError
 
 from netqos.cluster.expander import pod_sets
-from netqos.cluster.expander.pod_sets import PodSet
-from netqos.cluster.ledgers.ledger import version_number
 from netqos.cluster.model.claims import claim_of
 from netqos.errors import Rejected
 from netqos.model.levels import PerDirection
@@ -84,6 +81,9 @@ _MESSAGES = _message_classes()
 _FIELD_HEADER = re.compile(rb"[\x0a\x12\x1a]([\x80-\xff]{0,4}[\x00-\x7f])")
 """The tag of an option or a template, and its length as a varint."""
 
+_COPIED_POD = ("podtype", "fakepod")
+"""Marks the copies of --enable-proactive-scaleup. Pods invented from a template have no resourceVersion instead."""
+
 MAX_GROUPS = 5000
 """The most options, and the most templates, in a request. A cluster has fewer node groups than nodes."""
 
@@ -93,22 +93,22 @@ class Option:
     """A node group that the autoscaler could grow by `count` nodes.
 
     `labels` are those of the group's template Node, None if the request has none. `claims_bps` counts the pods
-    that would fit there by their claim. `pods` names each of them, and `pods_key` the whole set.
+    that would fit there by their claim. `pods` has the digests of the real ones, and `invented_pods` counts those that only
+    the autoscaler knows.
     """
 
     group: str
     count: int
     labels: Mapping[str, str] | None
     claims_bps: Mapping[PerDirection[int], int]
-    pods: PodSet
-    pods_key: str
+    pods: frozenset[bytes]
+    invented_pods: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Pod:
-    identity: str
     digest: bytes
-    version: int | None
+    is_invented: bool
     claim_bps: PerDirection[int]
 
 
@@ -168,28 +168,23 @@ class _Pods:
             self._pods.get(encoded_pod) or self._decode(encoded_pod)
             for encoded_pod in chain(message.old_pods, message.pods)
         ]
-        identities = "\n".join(sorted(pod.identity for pod in pods))
         return Option(
             group=message.group,
             count=max(message.count, 0),
             labels=None,
             claims_bps=Counter(pod.claim_bps for pod in pods),
-            pods=PodSet(
-                digests=frozenset(pod.digest for pod in pods),
-                version=pod_sets.newest([pod.version for pod in pods]),
-            ),
-            pods_key=hashlib.sha256(identities.encode()).hexdigest()[:16],
+            pods=frozenset(pod.digest for pod in pods if not pod.is_invented),
+            invented_pods=sum(pod.is_invented for pod in pods),
         )
 
     def _decode(self, encoded: bytes) -> _Pod:
         metadata = _metadata(encoded)
-        pod = {"metadata": {"labels": _texts(metadata.labels), "annotations": _texts(metadata.annotations)}}
+        annotations = _texts(metadata.annotations)
+        pod = {"metadata": {"labels": _texts(metadata.labels), "annotations": annotations}}
         claim = claim_of(pod, metadata.namespace or "default", self._settings)
-        identity = pod_sets.identity(namespace=metadata.namespace, name=metadata.name, uid=metadata.uid)
         self._pods[encoded] = _Pod(
-            identity=identity,
-            digest=pod_sets.digest(identity),
-            version=version_number(metadata.resource_version) or None,
+            digest=pod_sets.digest(namespace=metadata.namespace, name=metadata.name, uid=metadata.uid),
+            is_invented=not metadata.resource_version or _COPIED_POD in annotations.items(),
             claim_bps=claim.limit_bps,
         )
         return self._pods[encoded]

@@ -8,7 +8,6 @@ from collections import Counter
 import pytest
 
 from netqos.cluster.expander.choice import DomainState, rank
-from netqos.cluster.expander.pod_sets import PodSet
 from netqos.cluster.expander.scale_ups import Census, expected
 from netqos.cluster.expander.wire import Option
 from netqos.cluster.model.documents import format_time
@@ -33,8 +32,7 @@ def option(group, domains=None, *, count=1, claims=((100, 0),)):
         count=count,
         labels=dict.fromkeys(group if domains is None else domains, "yes"),
         claims_bps=Counter(PerDirection(tx=tx, rx=rx) for tx, rx in claims),
-        pods=PodSet(),
-        pods_key="pods",
+        pods=frozenset(),
     )
 
 
@@ -84,9 +82,8 @@ def test_a_pod_must_fit_all_overlapping_domains():
         ({"egress": 200, "max_nodes": 9}, {"egress": 300, "max_nodes": 2}),
         ({"ingress": 300, "max_nodes": 2}, {"ingress": 200, "max_nodes": 9}),
         ({"nodes": 1, "reserved": {"others": 2}}, {"nodes": 2}),
-        ({"egress": 300}, {"egress": 200, "released": {"pods"}}),
     ],
-    ids=["bandwidth", "unclaimed direction", "balance", "repeated request"],
+    ids=["bandwidth", "unclaimed direction", "balance"],
 )
 def test_the_domain_with_most_room_wins(worse, better):
     assert best([option("a"), option("b")], [domain("a", **worse), domain("b", **better)]) == ["b"]

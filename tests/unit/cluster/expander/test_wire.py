@@ -16,7 +16,7 @@ NODE = field(1, field(11, field(1, b"rack") + field(2, b"a")))
 
 def pod(name, egress, size):
     limit = field(12, field(1, b"koordinator.sh/egress-bandwidth") + field(2, egress))
-    return field(1, field(1, name) + limit) + field(2, bytes(size))
+    return field(1, field(1, name) + field(6, b"1") + limit) + field(2, bytes(size))
 
 
 @pytest.mark.parametrize("numbers", [OLD, NEW])
@@ -33,7 +33,7 @@ def test_the_order_and_size_of_the_fields_do_not_matter(numbers, size):
         a, b, c = sorted(decode_request(b"".join(order), Settings()), key=lambda option: option.group)
         assert (a.count, a.labels, b.labels) == (2, {"rack": "a"}, None)
         assert {claim_bps.tx for claim_bps in a.claims_bps} == {10**7, 10**9}
-        assert a.pods_key == b.pods_key != c.pods_key
+        assert a.pods == b.pods != c.pods
 
 
 def test_a_truncated_request_is_rejected():
