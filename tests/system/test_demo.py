@@ -58,7 +58,7 @@ def test_demo_meets_the_guarantees_for_an_unprivileged_user(open_folder: Path) -
     assert demo.returncode in {0, 1}, talk
     assert answer, talk
     result = json.loads(answer)
-    assert result["kept"] is (demo.returncode == 0), talk
+    assert result["kept"] is (demo.returncode == 0 and not result["unjudged"]), talk
     assert [phase["title"] for phase in result["phases"]][:3] == [
         "L2 alone fills the link",
         "L1 joins",
@@ -134,11 +134,12 @@ sys.exit(command.main(["--seconds", "12.5", "--json"]))
 def test_a_guarantee_that_the_daemon_does_not_keep_fails_the_demo() -> None:
     command = [sys.executable, "-c", WITH_A_WRONG_GUARANTEE]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 1, done.stderr
+    assert done.stdout, done.stderr
     phase = json.loads(done.stdout)["phases"][1]
     reason = phase["directions"]["tx"]["levels"]["L2"]["broken"]
     if reason == verdict.STALLED:
         pytest.skip(f"{STALLED} in every run of the phase")
+    assert done.returncode == 1, done.stderr
     assert "guarantee" in reason
     assert phase["repeats"] < MAX_REPEATS
 

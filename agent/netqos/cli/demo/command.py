@@ -45,7 +45,7 @@ LONGEST_S = 3600.0
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run the demo; return 0 if all guarantees and limits held, 1 if not or on an error, 2 on misuse, 130 on Ctrl-C."""
+    """Run the demo; return 0 if no rate was missed, 1 after a miss or an error, 2 on misuse, 130 on Ctrl-C."""
     arguments = parser().parse_args(values.join_negative_values(argv))
     try:
         policy = _policy(arguments)
@@ -79,7 +79,7 @@ def parser() -> argparse.ArgumentParser:
         "Needs no cluster, and no root if user namespaces are allowed. Leaves nothing behind.",
         epilog=epilog(
             EXAMPLES["demo"],
-            "0 every guarantee, share and limit held, 1 one did not or the demo could not run, 2 usage error",
+            "0 no guarantee, share or limit was missed, 1 one was or the demo could not run, 2 usage error",
         ),
         formatter_class=HelpFormatter,
     )
@@ -140,9 +140,10 @@ def _run_demo(arguments: argparse.Namespace, policy: DemoPolicy) -> int:
         document = as_json(verdict)
         document["comparison"] = comparison_json(comparison) if comparison else None
         print(json.dumps(document, indent=2), flush=True)
-    if not verdict.passed:
+    if verdict.misses:
         print("\nThe demo failed; see the phases above.", file=out, flush=True)
-    return PASSED if verdict.passed else FAILED
+        return FAILED
+    return PASSED
 
 
 def _record(arguments: argparse.Namespace, policy: DemoPolicy, out: TextIO) -> tuple[Recording, Scenario]:

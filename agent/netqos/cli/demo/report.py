@@ -66,8 +66,10 @@ def phase_line(scenario: Scenario, result: PhaseResult) -> str:
         return f"{title}: {STALLED}; repeating it ({result.span.repeats + 1} of {MAX_REPEATS})"
     if result.passed:
         held = "ceilings" if scenario.policed else "yes"
+    elif result.is_unjudged:
+        held = "stalled"
     elif result.reasons <= {STALLED, UNDER_SHARE}:
-        held = "stalled" if result.is_unjudged else "yes*"
+        held = "stalled*" if STALLED in result.reasons else "yes*"
     else:
         held = "no"
     rates = [_mean_rates(side) for side in result.sides.values()]
@@ -173,16 +175,19 @@ def _notes(phases: Sequence[PhaseResult]) -> list[str]:
 
 
 def _closing(verdict: Verdict) -> str:
-    reasons = set(chain.from_iterable(phase.reasons for phase in verdict.phases))
-    if STALLED in reasons and reasons <= {STALLED, UNDER_SHARE}:
-        return (
-            f"Not every rate could be judged, because {STALLED}. No guarantee or limit was missed at other times. "
-            "Run the demo again when the machine is idle."
+    titles = ", ".join(repr(phase.span.phase.title) for phase in verdict.stalled_phases)
+    unjudged = f"Not every rate could be judged in {titles}, because {STALLED}. " if titles else ""
+    if verdict.misses == {UNDER_SHARE}:
+        held = (
+            "No guarantee or limit was missed at other times"
+            if unjudged
+            else "Every guarantee and limit held"
         )
-    if reasons == {UNDER_SHARE}:
-        return f"Every guarantee and limit held, but not every level reached its share. {_BUSY}"
-    if reasons:
-        return f"Not every guarantee and limit held. {_BUSY}"
+        return f"{unjudged}{held}, but not every level reached its share. {_BUSY}"
+    if verdict.misses:
+        return f"{unjudged}Not every guarantee and limit held. {_BUSY}"
+    if unjudged:
+        return f"{unjudged}Nothing was missed at other times. Run the demo again when the machine is idle."
     if policed := " and ".join(direction.pod_word for direction in verdict.scenario.policed):
         return f"Every ceiling and limit held. Guarantees were not judged for {policed}: police mode promises none."
     return "Every guarantee and limit held in every second, and every share on average."

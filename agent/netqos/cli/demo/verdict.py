@@ -123,6 +123,16 @@ class Verdict:
         """Whether every guarantee and limit held in every phase."""
         return all(phase.passed for phase in self.phases)
 
+    @property
+    def misses(self) -> frozenset[str]:
+        """The violations that no stall explains. Only these fail the demo."""
+        return frozenset(reason for phase in self.phases for reason in phase.reasons) - {STALLED}
+
+    @property
+    def stalled_phases(self) -> tuple[PhaseResult, ...]:
+        """The phases in which a stall kept some rate from being judged."""
+        return tuple(phase for phase in self.phases if STALLED in phase.reasons)
+
 
 def judge(scenario: Scenario, recording: Recording) -> Verdict:
     """Compare the measured rates with the expected ones."""
@@ -235,6 +245,7 @@ def as_json(verdict: Verdict) -> dict[str, object]:
     return {
         "version": 2,
         "kept": verdict.passed,
+        "unjudged": [phase.span.phase.title for phase in verdict.stalled_phases],
         "directions": {
             direction.value: _side_json(side) for direction, side in verdict.scenario.sides.items()
         },

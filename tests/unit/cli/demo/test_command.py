@@ -13,7 +13,7 @@ from netqos.cli.demo import command, main
 from netqos.cli.demo.comparison import Comparison, Measurement
 from netqos.errors import Unsupported
 from netqos.model.levels import Level
-from tests.unit.cli.demo.demodata import SCENARIO, record
+from tests.unit.cli.demo.demodata import SCENARIO, record, stalled
 
 
 @pytest.mark.parametrize(
@@ -150,3 +150,31 @@ def test_the_comparison_does_not_hide_a_failure(monkeypatch, capsys):
     fake_measurements(monkeypatch, record(scale={(2, Level.L1): 0.5}), SLOWER_WITH_NETQOS)
     assert main([]) == 1
     assert "failed" in capsys.readouterr().out.splitlines()[-1]
+
+
+L0_MISSES = {(2, Level.L0): 0.5}
+
+
+def test_a_phase_that_stalls_is_named_and_is_neither_a_failure_nor_held(monkeypatch, capsys):
+    fake_measurements(monkeypatch, stalled(record(scale=L0_MISSES), 1.5), SLOWER_WITH_NETQOS)
+    assert main(["--json"]) == 0
+    printed = capsys.readouterr()
+    text = " ".join(printed.err.split())
+    assert "Not every rate could be judged in 'L0 joins'" in text
+    assert "failed" not in text
+    assert "limit held" not in text
+    result = json.loads(printed.out)
+    assert (result["kept"], result["unjudged"]) == (False, ["L0 joins"])
+    assert [phase["kept"] for phase in result["phases"]] == [True, True, False, True, True]
+
+
+@pytest.mark.parametrize(
+    ("scale", "sentence"), [(0.1, "Not every guarantee"), (0.9, "not every level reached its share")]
+)
+def test_a_stall_does_not_hide_the_miss_of_another_phase(scale, sentence, monkeypatch, capsys):
+    recording = stalled(record(scale={**L0_MISSES, (0, Level.L2): scale}), 1.5)
+    fake_measurements(monkeypatch, recording, SLOWER_WITH_NETQOS)
+    assert main([]) == 1
+    text = " ".join(capsys.readouterr().out.split())
+    assert "Not every rate could be judged in 'L0 joins'" in text
+    assert sentence in text
