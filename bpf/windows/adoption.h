@@ -19,6 +19,7 @@ static __always_inline void adopt(struct __sk_buff *skb, struct segment *segment
 #include <bpf/bpf_core_read.h>
 
 #define MAX_FIELD 0xffff
+#define SOCK_STREAM 1
 
 /* The fields of include/linux/tcp.h that are read. libbpf finds their places in the running kernel. */
 #pragma clang attribute push(__attribute__((preserve_access_index)), apply_to = record)
@@ -43,11 +44,23 @@ struct tcp_sock {
 };
 #pragma clang attribute pop
 
+/* Return the TCP socket that has sent the packet, if any.
+ *
+ * On many kernels bpf_skc_to_tcp_sock checks only the protocol number. A raw socket can have that too, but is much
+ * smaller, so the fields would be read from the memory behind it.
+ */
+static __always_inline struct tcp_sock *tcp_socket_of(struct __sk_buff *skb)
+{
+	struct bpf_sock *owner = skb->sk;
+
+	owner = owner ? bpf_sk_fullsock(owner) : NULL;
+	return owner && owner->type == SOCK_STREAM ? bpf_skc_to_tcp_sock(owner) : NULL;
+}
+
 /* Establish the entry if the packet is the latest of a readable socket. */
 static __always_inline void adopt(struct __sk_buff *skb, struct segment *segment, struct connection *connection)
 {
-	struct bpf_sock *owner = skb->sk;
-	struct tcp_sock *socket = owner ? bpf_skc_to_tcp_sock(owner) : NULL;
+	struct tcp_sock *socket = tcp_socket_of(skb);
 	__u32 ack = bpf_ntohl(segment->tcp.ack_seq);
 	__u32 field = bpf_ntohs(segment->tcp.window);
 	__u32 scale;
