@@ -14,9 +14,9 @@ bottleneck to the operator, and changes no rate.
 - A bottleneck is suspected on a plateau with losses beyond the node, or with a deficit although nothing
   queues on the node. A starved level suffices without a plateau, since aggressive flows fill the unit's queue
   too.
-- A downward probe applies a limit slightly below the plateau. The limit is confirmed if the unit's queue
-  becomes the bottleneck and either the losses stop or, in two probes, a level with a deficit recovers. The *first
-  recovery* may be chance, so it only ends its probe and saves the probed total as `recovery_bps` for the second.
+- A downward probe applies a limit slightly below the plateau. The traffic *recovers* if the unit's queue
+  becomes the bottleneck, and either the losses stop or a level with a deficit gains. The *first recovery* may be
+  chance, so it only ends its probe and saves the probed total as `recovery_bps`. A second one confirms the limit.
   Traffic limited by its endpoints shows neither effect; the total is then restored and the next probe is delayed.
 - A level may look starved while the unit's queue is already busy, as a light service with one lossy client does.
   Then the end of the losses is not enough: the starved level must also recover.
@@ -31,8 +31,9 @@ For example, the egress total is 200 Mbit/s, but a switch carries 194:
 
 1. Six windows show a flat 194 with some losses and no queue on the node. A downward probe applies 96% of
    that, 186.2.
-2. In three windows under the probe, packets queue on the node and the losses stop. 186.2 becomes the limit.
-3. After 30 s, an upward probe applies 6% more, 197.4. The rate stays at 194, so the limit stays too, and the
+2. In three windows under the probe, packets queue on the node and the losses stop.
+3. The losses return at 200, and stop again under a second probe. 186.2 becomes the limit.
+4. After 30 s, an upward probe applies 6% more, 197.4. The rate stays at 194, so the limit stays too, and the
    next upward probe waits 60 s.
 
 This module starts probes and `netqos.engine.capacity.probes` evaluates them. `netqos.engine.capacity.sampling`
@@ -42,8 +43,10 @@ Rates are bits per second.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
+from netqos.engine.capacity.limits import TRIM_PERCENT
 from netqos.engine.capacity.probes import (
     Change,
     evaluate_downward,
@@ -52,7 +55,7 @@ from netqos.engine.capacity.probes import (
     should_abort,
     target_bps,
 )
-from netqos.engine.capacity.signals import PathPolicy, PathSignals, Window, summarize
+from netqos.engine.capacity.signals import BACKLOG_PARTIAL, PathPolicy, PathSignals, Window, summarize
 from netqos.engine.capacity.state import (
     MARGIN_PERCENT,
     MAX_WINDOWS,
@@ -220,6 +223,9 @@ def _downward_probe(signals: PathSignals, state: PathState, policy: PathPolicy) 
     else:
         return None
 
+    if state.recovery_bps is not None and _may_be_starting_job(signals, state.windows, applied_bps):
+        return None
+
     lower_bps = target_bps(signals, applied_bps, policy, percent=percent, recovery_bps=state.recovery_bps)
     if lower_bps is None:
         return None
@@ -239,6 +245,20 @@ def _downward_probe(signals: PathSignals, state: PathState, policy: PathPolicy) 
         loss_share=signals.loss_share,
         has_shared_losses=has_shared_losses,
     )
+
+
+def _may_be_starting_job(signals: PathSignals, windows: Sequence[Window], applied_bps: int) -> bool:
+    """Return whether the losses are a short burst on a link that the node's own queue keeps full.
+
+    Each job that starts causes such a burst, so two jobs would pass for two recoveries. A bottleneck that leaves the
+    node's queue busy causes lasting losses instead, which show at both ends of the windows.
+    """
+    is_near_total = 100 * signals.sum_bps >= TRIM_PERCENT * applied_bps
+    if signals.backlog_share <= BACKLOG_PARTIAL or not is_near_total:
+        return False
+    oldest = summarize(windows[-MIN_WINDOWS:][:2])
+    newest = summarize(windows[-2:])
+    return not (oldest.is_losing and newest.is_losing)
 
 
 def _evaluate_probe(state: PathState, probe: Probe, now_s: float, policy: PathPolicy) -> Change | None:

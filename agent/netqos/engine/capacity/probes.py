@@ -14,8 +14,9 @@ For example, the egress total is 200 Mbit/s and may be lowered to 125:
 1. The node sends a flat 170, and two levels lose packets. `target_bps` aims at 96% of that, 163.2, but one step is
    at most 12% of the total, so the first probe applies 176.
 2. The rate stays at 170 and nothing queues on the node, so the path is slower still. The next probe applies
-   163.2. Now packets queue on the node and the losses stop, which confirms that limit.
-3. Later the path recovers. An upward probe applies 6% more, 173.0, and the path carries it without new losses.
+   163.2. Now packets queue on the node and the losses stop.
+3. The losses return at the full total, and stop under a second probe of 163.2. That confirms the limit.
+4. Later the path recovers. An upward probe applies 6% more, 173.0, and the path carries it without new losses.
    The limit becomes 96% of that, 166.1, and the next upward step is 12%.
 
 `netqos.engine.capacity.estimator` decides when a probe starts. Rates are bits per second.
@@ -101,7 +102,7 @@ def target_bps(
     """Return the limit for a downward probe; None if no allowed limit is below the measured rate and `applied`.
 
     `applied` is the total that applies now. For egress, the limit aims at `percent` of the measured rate, or lower
-    if packets are lost. `recovery_bps` is the total of the previous downward probe, if a level recovered under it.
+    if packets are lost. `recovery_bps` is the total of the previous downward probe, if that one helped.
     """
     has_margin_above_floor = signals.sum_bps * MARGIN_PERCENT // 100 >= policy.floor_bps
     if not has_margin_above_floor:
@@ -161,11 +162,8 @@ def evaluate_downward(state: PathState, probe: Probe, now_s: float, policy: Path
         has_eased = has_eased and _has_second_workload_suffered(probe, guarantees)
 
     # Either counts only if the queue has moved onto the node.
-    if signals.is_limited_locally(probe.applied_bps):
-        if has_eased:
-            return _confirm(state, probe, now_s), Reason.EASED
-        if recovered_levels:
-            return _count_recovery(state, probe, now_s)
+    if signals.is_limited_locally(probe.applied_bps) and (has_eased or recovered_levels):
+        return _count_recovery(state, probe, now_s, has_eased=has_eased)
 
     lower_bps = target_bps(signals, probe.applied_bps, policy)
     if lower_bps is not None and _may_lower_limit_help(signals, probe):
@@ -244,16 +242,16 @@ def _confirm(state: PathState, probe: Probe, now_s: float) -> PathState:
     )
 
 
-def _count_recovery(state: PathState, probe: Probe, now_s: float) -> Change:
-    """Handle a downward probe in which a level recovered: confirm the limit if the previous one also had a recovery.
+def _count_recovery(state: PathState, probe: Probe, now_s: float, *, has_eased: bool) -> Change:
+    """Handle a downward probe that has helped: confirm the limit if the previous one also helped.
 
-    The two recoveries need not be of the same level. A single one proves little, because the level's own demand may
-    have risen. So the first only ends its probe, and allows another at once.
+    One probe proves little. A job that starts loses packets and is below its guarantee, and both end by themselves
+    within a second. So the first probe only restores the total. The second starts if the trouble then returns.
     """
     if state.recovery_bps is not None:
-        return _confirm(state, probe, now_s), Reason.GAINED_AGAIN
+        return _confirm(state, probe, now_s), Reason.EASED if has_eased else Reason.GAINED_AGAIN
     recovered_once = replace(state, probe=None, recovery_bps=probe.applied_bps, backoff_until_s=now_s)
-    return recovered_once, Reason.GAINED
+    return recovered_once, Reason.EASED_ONCE if has_eased else Reason.GAINED
 
 
 def _may_lower_limit_help(signals: PathSignals, probe: Probe) -> bool:

@@ -16,7 +16,7 @@ time would cost too much. After each window, the caller asks this module what th
 In each table, the first row that matches decides.
 
     Situation                                                    Count losses (`wants_losses`)
-    a probe is running                                           always
+    a probe is running, or awaits its repetition                 always
     fewer than two windows                                       never
     the last two windows show a plateau
         that is new, or loses packets                            always
@@ -72,7 +72,7 @@ NEW_LOAD = 0.2
 
 def wants_losses(state: PathState, policy: PathPolicy) -> bool:
     """Return whether to count losses in the next window, which is done only while they can affect a decision."""
-    if state.probe is not None:
+    if state.probe is not None or state.recovery_bps is not None:
         return True
     if len(state.windows) < 2:
         return False

@@ -108,8 +108,8 @@ class PathState:
     - `backoff_until_s`: its earliest time.
     - `backoff_s`: the delay that follows if it is inconclusive.
     - `inconclusive`: the last downward probe, if it was inconclusive.
-    - `recovery_bps`: the total of the last downward probe, if a level with a deficit recovered under it. A recovery
-      in the next one then confirms a limit.
+    - `recovery_bps`: the total of the last downward probe, if the traffic recovered under it: the losses stopped,
+      or a level with a deficit gained. A recovery in the next one then confirms a limit.
 
     The next upward probe, which tries a total above the limit:
 
@@ -200,9 +200,10 @@ class Reason(enum.Enum):
 
     TRY_LOWER = "throughput appears to be limited beyond the node: probing a lower total"
     EASED = "losses beyond the node stopped at the lower total: bottleneck confirmed"
+    EASED_ONCE = "losses beyond the node stopped at the lower total: checking whether they return"
     # Despite their wording, the next two apply to any level that had a deficit, whether or not it lost packets.
     GAINED = "a starved level recovered at the lower total: repeating the probe"
-    GAINED_AGAIN = "a starved level recovered twice at the lower total: bottleneck confirmed"
+    GAINED_AGAIN = "a starved level recovered in the second probe of a lower total: bottleneck confirmed"
     NOT_PROVEN = "a lower total did not help: the endpoints limit the traffic, or the losses occur elsewhere"
     TRY_HIGHER = "traffic queues at the limit: probing a higher total, with active guarantees reserved"
     RAISED = "the path carried the higher total"

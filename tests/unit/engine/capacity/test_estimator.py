@@ -73,10 +73,24 @@ def run_estimator(
     return steps, states
 
 
-def test_a_limit_is_confirmed_when_the_starved_levels_losses_stop() -> None:
+def twice(unprobed: Row, probed: Sequence[Row]) -> list[Row]:
+    """Return the rows of a slow path under two probes. Two windows pass while the restored total settles."""
+    return [*[unprobed] * 6, *probed, *[unprobed] * 8, *probed]
+
+
+def confirming(mbps: int) -> list[tuple[Reason, int]]:
+    return [
+        (Reason.TRY_LOWER, mbps),
+        (Reason.EASED_ONCE, 200),
+        (Reason.TRY_LOWER, mbps),
+        (Reason.EASED, mbps),
+    ]
+
+
+def test_a_probe_goes_lower_until_the_starved_levels_losses_stop() -> None:
     steps, states = run_estimator(EGRESS_160, AUTO)
-    assert steps == [(Reason.TRY_LOWER, 176), (Reason.TRY_LOWER, 160), (Reason.EASED, 160)]
-    assert states[-1].limit_bps == pytest.approx(160 * M, rel=0.001)
+    assert steps == [(Reason.TRY_LOWER, 176), (Reason.TRY_LOWER, 160), (Reason.EASED_ONCE, 200)]
+    assert states[-1].recovery_bps == pytest.approx(160 * M, rel=0.001)
 
 
 @pytest.mark.parametrize(("reports", "reasons"), [(1, []), (2, []), (3, [Reason.TRY_LOWER])])
@@ -104,7 +118,7 @@ def test_no_probe_replaces_headroom_with_a_smaller_cut(headroom_mbps, reason):
     ids=["stray", "recurring", "heavy"],
 )
 @pytest.mark.parametrize(
-    ("probed_mbps", "outcome"), [(6, Reason.NOT_PROVEN), (12, Reason.NOT_PROVEN), (56, Reason.EASED)]
+    ("probed_mbps", "outcome"), [(6, Reason.NOT_PROVEN), (12, Reason.NOT_PROVEN), (56, Reason.EASED_ONCE)]
 )
 def test_beside_a_busy_queue_only_a_faster_level_confirms_a_probe(sent_mbps, reports, probed_mbps, outcome):
     lossy = [((0, 6, sent_mbps - 6), 1.0, (0, count, 0), (0, 670, 700)) for count in reports]
@@ -130,8 +144,8 @@ def test_a_level_that_recovered_before_the_probe_does_not_confirm_it():
 
 
 def test_a_lossy_path_just_below_the_total_is_followed_before_a_level_starves():
-    steps, _ = run_estimator([*[served(194, reports=30)] * 6, *[served(186)] * 5], FIXED)
-    assert steps == [(Reason.TRY_LOWER, 186), (Reason.EASED, 186)]
+    steps, _ = run_estimator(twice(served(194, reports=30), [served(186)] * 5), FIXED)
+    assert steps == confirming(186)
 
 
 @pytest.mark.parametrize(("l2_mbps", "reason"), [(79.3, None), (66.3, Reason.TRY_LOWER)])
@@ -181,8 +195,8 @@ def test_a_slightly_slow_path_is_trimmed_to_although_its_queue_drains_slowly(pat
     limit = max(186, path * 0.96)
     emptying = ((1, 6, limit - 7), 1.0, (5, 5, 675), (60, 268, 7374))
     empty = ((1, 32, limit - 33), 1.0, (0, 0, 0), (37, 1387, 0))
-    steps, _ = run_estimator([*[flooded] * 6, *[emptying] * 3, *[empty] * 2], replace(FIXED, is_ingress=True))
-    assert steps == [(Reason.TRY_LOWER, round(limit)), (Reason.EASED, round(limit))]
+    steps, _ = run_estimator(twice(flooded, [*[emptying] * 3, *[empty] * 2]), replace(FIXED, is_ingress=True))
+    assert steps == confirming(round(limit))
 
 
 def test_a_new_total_clears_the_shortfall() -> None:
@@ -305,8 +319,8 @@ STARVED: Row = ((20, 20, 160), 1.0, (8, 8, 0), (800, 800, 0))
 
 def test_a_premature_return_to_the_total_doubles_the_delay() -> None:
     whole, _ = after(probing_up(190), [served(200)] * 8)
-    again, reasons = after(whole, [STARVED] * 6 + [served(190)] * 5)
-    assert (reasons, again.raise_delay_s) == ([Reason.TRY_LOWER, Reason.EASED], 2 * whole.raise_delay_s)
+    again, reasons = after(whole, twice(STARVED, [served(190)] * 5))
+    assert (reasons[-1], again.raise_delay_s) == (Reason.EASED, 2 * whole.raise_delay_s)
 
 
 def test_a_newly_starved_level_cuts_the_backoff_short() -> None:
@@ -319,7 +333,7 @@ def test_a_newly_starved_level_cuts_the_backoff_short() -> None:
 def test_a_downward_probe_waits_a_bounded_time_for_a_paused_level() -> None:
     tried, _ = after(PathState(), [STARVED] * 6)
     silent: Row = ((0, 0, 190), 1.0, (0, 0, 0), (0, 0, 0))
-    assert after(tried, [silent] * 4 + [served(190)] * 3)[1] == [Reason.EASED]
+    assert after(tried, [silent] * 4 + [served(190)] * 3)[1] == [Reason.EASED_ONCE]
     assert after(tried, [silent] * 12)[1] == [Reason.NOT_PROVEN]
 
 
@@ -398,8 +412,44 @@ def test_a_backlog_far_below_the_total_does_not_hide_a_shared_bottleneck(reports
     assert confirmed_mbps(before, probed) == expected
 
 
-def test_one_probe_suffices_if_a_jobs_losses_stop_and_a_service_recovers():
+def test_a_limit_is_confirmed_if_a_jobs_losses_stop_and_a_service_recovers():
     before: Row = ((10, 0, 170), 0.0, (0, 0, 100), (400, 0, 7000))
     probed: Row = ((120, 0, 56), 1.0, (0, 0, 0), (5000, 0, 2300))
-    steps, _ = run_estimator([*[before] * 6, *[probed] * 5], AUTO)
-    assert steps == [(Reason.TRY_LOWER, 176), (Reason.EASED, 176)]
+    steps, _ = run_estimator(twice(before, [probed] * 5), AUTO)
+    assert steps == confirming(176)
+
+
+BEFORE_A_JOB: Row = ((0.2, 199.8, 0), 1.0, (0, 0, 0), (20, 2660, 0))
+JOB_STARTS: Row = ((2.1, 190.2, 7.7), 1.0, (18, 47, 36), (118, 2768, 384))
+"""Measured behind a link of 204M, when downloads start in every level and overfill its queue once."""
+
+
+def limits_with_jobs(starts: Sequence[int]) -> set[int | None]:
+    """Return the limits in a minute on a link that carries the total. Jobs start in these windows, and run for 3 s."""
+    policy = replace(FIXED, is_ingress=True)
+    state, limits = PathState(), set()
+    for number in range(120):
+        applied_mbps = state.applied_bps(policy.total_bps) / M
+        row: Row = ((0.2, applied_mbps - 0.2, 0), *BEFORE_A_JOB[1:])
+        if number in starts:
+            row = JOB_STARTS
+        elif any(start < number <= start + 6 for start in starts):
+            row = served(applied_mbps)
+        state, _ = estimator.step(state, window(row, 100 + number * WINDOW_S), policy)
+        limits.add(state.limit_bps)
+    return limits
+
+
+@pytest.mark.parametrize("every", [120, 40, 14, 10])
+def test_jobs_that_start_on_a_link_that_carries_the_total_do_not_lower_it(every):
+    assert limits_with_jobs(range(8, 120, every)) == {None}
+
+
+@pytest.mark.parametrize(
+    "policy", [FIXED, AUTO, replace(FIXED, is_ingress=True)], ids=["fixed", "auto", "rx"]
+)
+def test_losses_that_end_during_a_probe_and_never_return_do_not_lower_the_total(policy):
+    lossy: Row = ((97, 58.2, 38.8), 0.0, (30, 18, 0), (4000, 2400, 0))
+    steps, states = run_estimator([*[lossy] * 6, *[served(186.2)] * 5, *[served(200)] * 130], policy)
+    assert steps == [(Reason.TRY_LOWER, 186), (Reason.EASED_ONCE, 200)]
+    assert not states[-1].is_active
