@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import json
+import signal
 import socket
 import time
 
@@ -190,6 +191,40 @@ def test_another_nic_matters_only_to_workloads_with_a_limit(limits):
             assert agent.verdicts()["hosted"] == UNCHECKED
             named = ["nic2" in entry["detail"] for entry in agent.pod("hosted")["evidence"].values()]
             assert named == [True, False]
+
+
+@pytest.mark.kernel("vxlan")
+def test_the_hint_for_an_overlay_on_another_nic_names_only_the_nic():
+    with Rig(pods=("limited",)) as rig:
+        pod = rig.pod("limited")
+        batch(rig.node, [f"link add nic2 up type veth peer name far2 netns {rig.wire.path}"])
+        for end, nic, own, other in ((rig.node, "nic2", 2, 1), (rig.wire, "far2", 1, 2)):
+            overlay = f"link add flannel.1 up type vxlan id 1 dev {nic} remote 198.19.0.{other} dstport 8472"
+            addresses = [f"addr add 198.19.0.{own}/24 dev {nic}", f"addr add 198.19.1.{own}/24 dev flannel.1"]
+            batch(end, [f"link set {nic} up", overlay, *addresses])
+        batch(rig.wire, [f"route add {pod.address} via 198.19.1.2"])
+        with agent_on(rig, "tc") as agent:
+            chat(pod, rig.wire, "198.19.1.1")
+            wait_until(lambda: agent.verdicts()["limited"][0] == "bypassed")
+            assert agent.bypass()["hint"].startswith("add nic2 to node.uplinks")
+
+
+def test_pods_that_keep_changing_their_level_are_never_bypassed():
+    names = [f"pod{number}" for number in range(4)]
+    with Rig(pods=names) as rig, agent_on(rig, "tc") as agent:
+        for pod in rig.pods.values():
+            chat(pod, rig.wire, rig.wire.address, 500_000)
+        agent.expect(**dict.fromkeys(names, VERIFIED))
+        levels = itertools.cycle((Level.L2, Level.L1))
+        for pause_s in itertools.islice(itertools.cycle((1.1, 1.9, 1.4)), 24):
+            level = next(levels)
+            workloads = [workload(rig, name, level, limits=LIMITS) for name in names]
+            agent.configure(agent.settings | {"workloads": workloads})
+            agent.signal(signal.SIGHUP)
+            time.sleep(pause_s)
+            assert agent.verdicts() == dict.fromkeys(names, VERIFIED)
+        erase_classes(rig)
+        agent.expect(**dict.fromkeys(names, BYPASSED))
 
 
 def test_direct_packets_do_not_deny_the_limit_of_a_pod_that_is_verified_afterwards():

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import ClassVar, Final
 
 from netqos.errors import NetqosError
-from netqos.host import pod_hooks
+from netqos.host import open_files, pod_hooks
 from netqos.host.evidence.origins import Origin
 from netqos.host.pod_hooks import Attachment, Device, Program
 from netqos.linux import bpf
@@ -32,6 +32,9 @@ RETRY_S: Final = 30.0
 
 BUDGET_S: Final = 2.0
 """The longest that one call attaches programs. Each tcx link waits for an RCU grace period."""
+
+RESERVED_FILES: Final = 256
+"""The programs leave this many file descriptors to shaping and to the servers, which matter more."""
 
 U32: Final = struct.Struct("=I")
 
@@ -186,12 +189,21 @@ class PodPrograms(ABC):
 
     async def _attach_all(self, devices: list[int]) -> None:
         """Attach until `BUDGET_S` is spent. The next `watch` takes the remaining devices, unless they await a retry."""
-        qdiscs = await Clsact(self._route).qdiscs() if devices else {}
+        if not devices:
+            return
+        qdiscs = await Clsact(self._route).qdiscs()
         deadline_s = self._monotonic() + BUDGET_S
+        spare_files = open_files.unused() - RESERVED_FILES
         for index in devices:
             has_hooks = self._has_tcx or qdiscs.get(index) == "clsact"
+            link_count = len(self._hooks(index)) if self._has_tcx else 0  # a filter keeps no file open
             if not has_hooks:
                 self.problems[index] = "its device has no clsact qdisc, and the kernel no tcx (Linux 6.6)"
+            elif link_count > max(0, spare_files):
+                self.problems[index] = (
+                    f"netqosd may open only {open_files.limit()} files, which is too few for the {self.PURPOSE} "
+                    "programs of all pods; raise its hard limit (LimitNOFILE of netqosd or of the container runtime)"
+                )
             elif self._monotonic() < deadline_s:
                 if qdiscs.get(index) == "ingress":
                     self._beside_ingress_qdisc.add(index)
@@ -200,6 +212,8 @@ class PodPrograms(ABC):
                 except (OSError, NetqosError) as problem:
                     self.problems[index] = f"cannot attach a {self.PURPOSE} program: {problem}"
                     await self.detach([index])  # the first program may be attached
+                else:
+                    spare_files -= link_count
 
     async def _attach(self, index: int) -> None:
         attachments = self._attachments.setdefault(index, [])

@@ -55,8 +55,9 @@ class State(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WindowReport:
-    """The node's state with its `reason`, which is empty while active, and the L2 pods that have lately downloaded.
+    """The node's state with its `reason`, and the L2 pods that have lately downloaded.
 
+    While the state is active, the reason is empty unless some pods lack the programs.
     `problems` says why the windows of some or all pods cannot be lowered. With `can_adopt`, the programs can read
     the sockets of running connections.
     """

@@ -30,8 +30,9 @@ class Counters:
         self._baseline: Mapping[int, LinkTraffic] | None = None
 
     async def get(self, max_age_s: float, *, with_devices: bool = False, wait: bool = True) -> Reading | None:
-        """Return a reading that began less than `max_age_s` before this call, or None if the read fails.
+        """Return a reading that began less than `max_age_s` before this call. Raises one of `READ_ERRORS`.
 
+        The result is None while there is nothing to read, and if the backends fail, which their runners log.
         A read waits for a backend that is writing. Without `wait`, the last reading is returned then, however old.
         """
         oldest_s = self._monotonic() - max_age_s
@@ -47,13 +48,17 @@ class Counters:
                 self._last = await self._read(epoch, with_devices=with_devices)
             return self._last
 
-    async def devices(self) -> DeviceReading | None:
-        """Read only the devices. Return None before the first composition, and if the read fails."""
-        composition = self._reconciler.composition
+    async def get_if_readable(self, max_age_s: float, *, wait: bool = True) -> Reading | None:
+        """Read like `get`, but return None if the read fails. The monitors report an error that lasts."""
         try:
-            return await self._traffic.read(composition.desired) if composition is not None else None
+            return await self.get(max_age_s, wait=wait)
         except READ_ERRORS:
             return None
+
+    async def devices(self) -> DeviceReading | None:
+        """Read only the devices. Return None before the first composition. Raises one of `READ_ERRORS`."""
+        composition = self._reconciler.composition
+        return await self._traffic.read(composition.desired) if composition is not None else None
 
     async def links(self, indexes: Iterable[int]) -> Mapping[int, LinkTraffic]:
         """Read only these links, of which a missing one is left out. Raises one of `READ_ERRORS`."""
@@ -64,12 +69,9 @@ class Counters:
         return await self._traffic.read_raw_links(indexes)
 
     async def follow_uplinks(self) -> bool:
-        """Read the uplinks, and return whether their counters need frequent readings."""
+        """Read the uplinks, and return whether their counters need frequent readings. Raises one of `READ_ERRORS`."""
         composition = self._reconciler.composition
-        try:
-            return composition is not None and await self._traffic.follow_uplinks(composition.desired)
-        except READ_ERRORS:
-            return False
+        return composition is not None and await self._traffic.follow_uplinks(composition.desired)
 
     def _current_epoch(self) -> int:
         reconciler = self._reconciler

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import operator
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from netqos.backend import FastPath
@@ -26,7 +26,7 @@ from netqos.host.clock import Clock
 from netqos.host.network.bypass import REDIRECT_CODES, TERWAY_FILTER_CODE
 from netqos.model.completeness import Completeness, with_completeness
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
-from netqos.model.desired import MAX_OVERLOADING_PODS, NOTHING, DesiredState
+from netqos.model.desired import MAX_OVERLOADING_PODS, NOTHING, DesiredPod, DesiredState
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.inputs import NodeFacts, NodePolicy, PodFacts
@@ -113,6 +113,8 @@ class Reconciler:
         self.last_good = last_good
         self.composition: Composition | None = None
         self.unlimited_composition: Composition | None = None
+        self.pod_revisions: Mapping[PodUid, int] = {}
+        """How often each desired pod has changed, which may have given it new classes and counters."""
         self.passes = 0
         self.is_ready = False
         self.first_pass = asyncio.Event()
@@ -407,6 +409,8 @@ class Reconciler:
         )
         if pulls_up_to_bps is not None:
             composed = with_pulls(composed, pulls_up_to_bps)
+        earlier_pods = self.unlimited_composition.desired.pods if self.unlimited_composition else ()
+        self.pod_revisions = _count_revisions(self.pod_revisions, earlier_pods, composed.desired.pods)
         self.unlimited_composition = composed
         self.last_good = composed.last_good
         if overloading := inputs.overloading.value:
@@ -455,6 +459,13 @@ class Reconciler:
                 is_quiet=event_s is None and not results,
             )
         )
+
+
+def _count_revisions(
+    revisions: Mapping[PodUid, int], earlier: Iterable[DesiredPod], pods: Iterable[DesiredPod]
+) -> dict[PodUid, int]:
+    earlier_by_uid = {pod.uid: pod for pod in earlier}
+    return {pod.uid: revisions.get(pod.uid, 0) + (pod != earlier_by_uid.get(pod.uid)) for pod in pods}
 
 
 def _are_same(inputs: tuple[object, ...], earlier: tuple[object, ...]) -> bool:

@@ -144,7 +144,7 @@ class RunningAgent:
         now_s = self._clock.monotonic()
         if now_s - self._counters_requested_s >= max_age_s:
             self._counters_requested_s = now_s
-        return await self._counters.get(now_s - self._counters_requested_s, wait=wait)
+        return await self._counters.get_if_readable(now_s - self._counters_requested_s, wait=wait)
 
     async def set_override(self, uid: PodUid, request: OverrideRequest) -> Override:
         """Validate, save and then apply an override. Raise `Rejected` for an unknown pod or an invalid value."""

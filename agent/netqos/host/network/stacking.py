@@ -76,6 +76,12 @@ def shaping_points(
     return tuple(points)
 
 
+def shaped_for(indexes: Iterable[int], known: Mapping[int, Link]) -> list[Link]:
+    """Return the devices at which the traffic of these devices is shaped once: eth1 for eth1 and a VXLAN device on it."""
+    points = shaping_points([known[index] for index in sorted(indexes)], (), known)
+    return [point.link for point in points]
+
+
 def _place_separately(
     active: Iterable[Link], defaults: Sequence[Link], known: Mapping[int, Link]
 ) -> _Placement:

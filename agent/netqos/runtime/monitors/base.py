@@ -43,11 +43,18 @@ class Monitor(ABC):
 
     @abstractmethod
     def reset(self) -> None:
-        """Forget all readings and results. This is also called after `check` has raised an exception."""
+        """Forget all readings and results."""
+
+    def fail(self, reason: str) -> None:  # noqa: ARG002 - for a monitor that shows a state
+        """Withdraw the results, because `check` has a bug or keeps failing."""
+        self.reset()
 
     @abstractmethod
     async def check(self, sources: Sources) -> float:
-        """Update the results, and return the seconds until the next check."""
+        """Update the results, and return the seconds until the next check.
+
+        Let a failed request to the kernel raise its error. The registry logs it, tries again, and reports it if it lasts.
+        """
 
     async def close(self) -> None:  # noqa: B027 - most monitors own nothing
         """Release the monitor's sockets and kernel objects."""

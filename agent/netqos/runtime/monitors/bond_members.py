@@ -12,7 +12,6 @@ from typing import NamedTuple
 from netqos.engine.debounce import Debounce, Streak
 from netqos.engine.node.totals import NIC_PERCENT
 from netqos.linux.network.links import LinkTraffic
-from netqos.linux.reader import READ_ERRORS
 from netqos.model.desired import DesiredState, DesiredUplink
 from netqos.model.health import Finding, warning
 from netqos.model.inputs import BondMember, NodeFacts
@@ -64,10 +63,7 @@ class BondMemberMonitor(Monitor):
         indexes = {watched.member.index for watched in uplinks} | {
             uplink.index for uplink in uplinks.values()
         }
-        try:
-            traffic = await sources.counters.links(indexes)
-        except READ_ERRORS:
-            return INTERVAL_S
+        traffic = await sources.counters.links(indexes)
 
         now_s = sources.clock.monotonic()
         interval = _Interval(before=self._traffic, after=traffic, span_s=now_s - self._read_s)

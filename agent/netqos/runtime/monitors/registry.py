@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import Final, TypeVar
 
+from netqos.errors import NetqosError
 from netqos.host.clock import Clock
+from netqos.linux.reader import READ_ERRORS
 from netqos.model.health import Finding, warning
 from netqos.runtime.monitors.allowances import AllowanceMonitor
 from netqos.runtime.monitors.balancing import BalancingMonitor
@@ -30,6 +32,13 @@ from netqos.telemetry.logs import get_logger
 RETRY_S: Final = 10.0
 SHOWN_S: Final = 60.0
 """How long a failure stays reported. The first checks after a reset compare nothing, so they prove little."""
+
+TOLERATED_ERRORS: Final = 2
+QUICK_RETRY_S: Final = 1.0
+"""A request to the kernel can fail by chance, as when a device goes. So a monitor keeps its results and soon tries again.
+
+It has failed after more than `TOLERATED_ERRORS` such errors, each within `SHOWN_S` of the previous one.
+"""
 
 GRID_S: Final = 0.5
 """A pause that is a multiple of this ends on a common grid, so that the monitors share their wake-ups."""
@@ -83,26 +92,36 @@ class Monitors:
 
     async def _run(self, name: str, monitor: Monitor, sources: Sources) -> None:
         failed_s = 0.0
+        error_count = 0
         while True:
             try:
                 pause_s = await monitor.check(sources)
             except Exception as problem:  # noqa: BLE001 - a monitor must not end the daemon
-                if name not in self._failures:
-                    get_logger("netqos.daemon").exception("monitor-failed", monitor=name)
-                    self._failures[name] = _failure(name, problem)
-                monitor.reset()
-                pause_s = RETRY_S
+                error_count += 1
                 failed_s = sources.clock.monotonic()
+                if isinstance(problem, READ_ERRORS) and error_count <= TOLERATED_ERRORS:
+                    get_logger("netqos.daemon").info("monitor-retrying", monitor=name, problem=str(problem))
+                    pause_s = QUICK_RETRY_S
+                else:
+                    if name not in self._failures:
+                        get_logger("netqos.daemon").exception("monitor-failed", monitor=name)
+                        self._failures[name] = _failure(name, problem)
+                    monitor.fail(str(problem))
+                    pause_s = RETRY_S
             if sources.clock.monotonic() - failed_s >= SHOWN_S:
+                error_count = 0
                 self._failures.pop(name, None)
             is_on_grid = pause_s % GRID_S == 0
             await asyncio.sleep(pause_s - sources.clock.monotonic() % GRID_S if is_on_grid else pause_s)
 
 
 def _failure(name: str, problem: Exception) -> Finding:
+    remedy = (
+        "if the message names no cause on the node, " if isinstance(problem, (NetqosError, OSError)) else ""
+    )
     return warning(
         "monitor-failed",
         f"monitor {name}",
         f"{type(problem).__name__}: {problem}; its findings and metrics may be missing, but shaping continues",
-        hint="report this as a bug, with the traceback from the daemon's log",
+        hint=f"{remedy}report this as a bug, with the traceback from the daemon's log",
     )

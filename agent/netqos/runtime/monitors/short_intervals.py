@@ -14,7 +14,6 @@ from netqos.engine.usage.full_time import User
 from netqos.engine.usage.observation import SHORT_INTERVAL_S
 from netqos.engine.usage.short_intervals import HALF_FULL_FRACTION, Estimate, Sample
 from netqos.linux.network.links import LinkTraffic
-from netqos.linux.reader import READ_ERRORS
 from netqos.model.desired import DesiredState
 from netqos.model.levels import Direction
 from netqos.runtime.monitors.base import Monitor, Sources
@@ -115,7 +114,7 @@ class ShortIntervalMonitor(Monitor):
 
 
 async def _read_halves(sources: Sources, desired: DesiredState, due_s: float) -> list[_Reading] | None:
-    """Read the uplinks at an interval's start, middle and end. Return None if a reading is late or fails.
+    """Read the uplinks at an interval's start, middle and end. Return None if a reading is late.
 
     A late start matters too: if the whole machine has stalled, its backlog arrives now.
     """
@@ -126,10 +125,7 @@ async def _read_halves(sources: Sources, desired: DesiredState, due_s: float) ->
             due_s = readings[-1].earliest_s + _HALF_S
             await asyncio.sleep(due_s - sources.clock.monotonic())
         earliest_s = sources.clock.monotonic()
-        try:
-            traffic = await sources.counters.raw_links(indexes)
-        except READ_ERRORS:
-            return None
+        traffic = await sources.counters.raw_links(indexes)
         latest_s = sources.clock.monotonic()
         if latest_s > due_s + _MAX_LATE_S:
             return None

@@ -19,6 +19,7 @@ from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
 from netqos.model.traffic import counter_increase
 from netqos.model.windows import State, Treatment, WindowReport
+from netqos.runtime.monitors.attaching import watch_and_log
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.headroom import HeadroomMonitor
 from netqos.runtime.monitors.usage import UsageMonitor
@@ -67,22 +68,29 @@ class WindowMonitor(Monitor):
 
     async def check(self, sources: Sources) -> float:
         """Follow the pods, and renew or end the programs' lease."""
-        with contextlib.suppress(*READ_ERRORS):
-            if not self._has_started:
-                await self._programs.remove_leftovers()
-                self._has_started = True
-            desired = self._desired_or_obstacle(sources)
-            if isinstance(desired, WindowReport):
-                self.reset()
-                self.report = desired
-                await self._programs.unload()
-            else:
-                pods = windows.batch_pods(desired)
-                is_leased = self._lease(desired, pods)  # first, because attaching can take long, or fail
-                await self._follow(sources, desired, pods)
-                self._read_pods(desired)
-                self.report = self._report(is_leased=is_leased, now_s=sources.clock.monotonic())
+        if not self._has_started:
+            await self._programs.remove_leftovers()
+            self._has_started = True
+        desired = self._desired_or_obstacle(sources)
+        if isinstance(desired, WindowReport):
+            self.reset()
+            self.report = desired
+            await self._programs.unload()
+        else:
+            pods = windows.batch_pods(desired)
+            is_leased = self._lease(desired, pods)  # first, because attaching can take long, or fail
+            await self._follow(sources, desired, pods)
+            self._read_pods(desired)
+            self.report = self._report(is_leased=is_leased, now_s=sources.clock.monotonic())
         return INTERVAL_S
+
+    def fail(self, reason: str) -> None:
+        """End the lease, and report why."""
+        self.reset()
+        problem = f"the window programs cannot be kept up to date: {reason}"
+        self.report = WindowReport(state=State.UNAVAILABLE, reason=problem, problems=(problem,))
+        with contextlib.suppress(*READ_ERRORS):  # the lease then runs out
+            self._programs.release()
 
     async def close(self) -> None:
         """Remove the programs, and close the socket."""
@@ -160,7 +168,7 @@ class WindowMonitor(Monitor):
                 if index in inner_devices
             }
         )
-        await programs.watch(self._devices.keys(), origins(reading))
+        await watch_and_log(programs, self._devices.keys(), origins(reading))
 
     def _read_pods(self, desired: DesiredState) -> None:
         """Read the programs' counters, and pass on which pods are held back."""
@@ -191,12 +199,13 @@ class WindowMonitor(Monitor):
             return WindowReport(
                 state=State.UNAVAILABLE, reason=problems[0], problems=tuple(problems), pods=pods
             )
+        gap = f"some pods in L2 keep their own windows: {problems[0]}" if problems else ""
         has_unseen = any(Treatment.UNSEEN in downloads for downloads in pods.values())
         if has_unseen and not problems and now_s >= self._settled_s:
             problems.append(_UNSEEN)
         return WindowReport(
             state=State.ACTIVE if is_leased else State.STANDBY,
-            reason="" if is_leased else "no service is active",
+            reason=gap if is_leased else "no service is active",
             problems=tuple(problems),
             can_adopt=programs.can_adopt,
             pods=pods,

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from netqos.engine.control.reasons import DecisionContext
 from netqos.errors import NetqosError, Rejected
+from netqos.host import open_files
 from netqos.host.clock import Clock, SystemClock
 from netqos.host.lock import InstanceLock
 from netqos.host.network.pod_traffic import PodTraffic
@@ -68,6 +69,7 @@ async def serve(config: Path) -> None:
     """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.set_threshold(YOUNG_OBJECTS)
+    open_files.raise_limit()
     clock = SystemClock()
     source = open_source(config, clock)
     snapshots = source.snapshots()
@@ -249,7 +251,9 @@ class Supervisor:
         capacity = self._parts.capacity
 
         async def leaves() -> Leaves:
-            reading = await self._counters.get(0)  # local drops must not be older than the loss reports
+            reading = await self._counters.get_if_readable(
+                0
+            )  # local drops must not be older than the loss reports
             return reading.leaves if reading else {}
 
         await capacity.run(
@@ -340,7 +344,6 @@ class Supervisor:
         reconciler = self._parts.reconciler
         if self._kube is not None:
             self._kube.stop()
-        await self._monitors.close()
         try:
             if self._stop.is_set() and self._snapshot.value.settings.on_exit is OnExit.RESTORE:
                 await reconciler.restore()
@@ -348,6 +351,8 @@ class Supervisor:
             self._log.error("restore_failed", problem=str(problem))
         await self._checkpoints.end()
         await reconciler.close()
+        # Detaching the programs of hundreds of pods can outlast the grace period, so the state is saved first.
+        await self._monitors.close()
         self._traffic.close()
         self._listener.close()
         if self._lock.is_held:

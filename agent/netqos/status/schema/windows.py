@@ -9,7 +9,8 @@ from dataclasses import dataclass
 class NodeWindowsWire:
     """Whether the node lowers the receive windows of L2's pods.
 
-    `state` is `active`, `standby`, `off` or `unavailable`, and `reason` says why it is not `active`.
+    `state` is `active`, `standby`, `off` or `unavailable`, and `reason` says why it is not `active`, or why some pods
+    are left out although it is.
     `bounded_share` is the part of L2's recent downloads that windows bound, or null without any.
     """
 

@@ -48,7 +48,8 @@ class Escapes:
                 uplink_period_s=slow_rate.end_s - slow_rate.start_s if slow_rate else 0,
             )
             if escapes.suspects(state, reading):
-                reading = replace(reading, classes=classes_of(pods, classes, direction))
+                counted = classes_of(pods, classes, direction)
+                reading = replace(reading, classes=_with_replaced_classes(counted, tracks, direction))
             self._states[direction] = escapes.step(state, reading)
         escapes_by_direction = {
             direction: state.escapes for direction, state in self._states.items() if state.escapes
@@ -74,6 +75,18 @@ def _limited_devices(
         for pod in pods
         if (limit_bps := pod.limits_bps[direction])
         for track in tracks.get(pod.uid, ())
+        if track.direction is direction
+    }
+
+
+def _with_replaced_classes(
+    counted: Mapping[PodUid, PodClasses], tracks: Tracks, direction: Direction
+) -> dict[PodUid, PodClasses]:
+    """Add what the pods' earlier classes had counted, or the traffic of a pod that changes its level would seem to escape."""
+    return dict(counted) | {
+        uid: PodClasses(classes.sent_bytes + track.lost_bytes, classes.drops + track.lost_drops)
+        for uid, classes in counted.items()
+        for track in tracks.get(uid, ())
         if track.direction is direction
     }
 

@@ -11,6 +11,7 @@ from netqos.host.evidence.counting import CountingPrograms
 from netqos.host.evidence.origins import Origin, origins
 from netqos.host.evidence.skipped import SkippedIngress
 from netqos.host.network.pod_traffic import DeviceReading
+from netqos.host.network.stacking import shaped_for
 from netqos.linux.network.link_kinds import SUBINTERFACE_KINDS
 from netqos.linux.reader import READ_ERRORS
 from netqos.model.composed import Composition
@@ -20,6 +21,7 @@ from netqos.model.ids import PodUid
 from netqos.model.levels import Direction
 from netqos.runtime.backends.choice import Choice
 from netqos.runtime.counters import Counters
+from netqos.runtime.monitors.attaching import watch_and_log
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.evidence import report
 from netqos.runtime.monitors.evidence.escapes import Escapes
@@ -65,16 +67,15 @@ class EvidenceMonitor(Monitor):
     async def check(self, sources: Sources) -> float:
         """Take a reading if one is due. Unless the agent enforces, nothing of the check stays in the kernel."""
         now_s = sources.clock.monotonic()
-        with contextlib.suppress(*READ_ERRORS):
-            if self._due_s is None:
-                self._due_s = now_s
-                await self._programs.remove_leftovers()
-            elif sources.reconciler.enforced_composition is None:
-                self.reset()
-                await self._programs.unload()
-            elif now_s >= self._due_s:
-                self._due_s = now_s + LONG_INTERVAL_S  # in case the reading fails
-                self._due_s = now_s + await self.read(sources.counters, sources.reconciler)
+        if self._due_s is None:
+            self._due_s = now_s
+            await self._programs.remove_leftovers()
+        elif sources.reconciler.enforced_composition is None:
+            self.reset()
+            await self._programs.unload()
+        elif now_s >= self._due_s:
+            self._due_s = now_s + LONG_INTERVAL_S  # in case the reading fails
+            self._due_s = now_s + await self.read(sources.counters, sources.reconciler)
         return _POLL_S
 
     async def close(self) -> None:
@@ -110,7 +111,11 @@ class EvidenceMonitor(Monitor):
             self._origins = origins(reading)
         self._is_pending = self._last is None
         self._tracks = {
-            pod.uid: list(self._advance(pod, desired, reading, classes))
+            pod.uid: list(
+                self._advance(
+                    pod, desired, reading, classes, revision=reconciler.pod_revisions.get(pod.uid, 0)
+                )
+            )
             for pod in desired.pods
             if pod.uid in reading.devices
         }
@@ -130,11 +135,19 @@ class EvidenceMonitor(Monitor):
         return SHORT_INTERVAL_S if self._hurried else usual_s
 
     def _advance(
-        self, pod: DesiredPod, desired: DesiredState, reading: DeviceReading, classes: Reading
+        self,
+        pod: DesiredPod,
+        desired: DesiredState,
+        reading: DeviceReading,
+        classes: Reading,
+        *,
+        revision: int,
     ) -> Iterator[Track]:
         """Yield a track for each direction in which the pod should be shaped and has a class."""
         devices = reading.devices[pod.uid]
         earlier = self._tracks.get(pod.uid)
+        # The leaves show when the backend has applied a change. Only the revision shows one that was undone again.
+        identity = (revision, {(leaf.where, leaf.level) for leaf in classes.leaves.get(pod.uid, ())})
         for direction in _DIRECTIONS:
             own = classes.of(pod.uid, direction)
             if own is None or (desired.directions[direction].levels is None and not pod.is_held(direction)):
@@ -151,8 +164,14 @@ class EvidenceMonitor(Monitor):
             else:
                 is_new_pod = earlier is None and self._last is not None  # its counters began at zero
                 start = STILL if is_new_pod else totals
-                track = Track(direction=direction, devices=devices, is_limited=is_limited, totals=start)
-            track.advance(totals)
+                track = Track(
+                    direction=direction,
+                    devices=devices,
+                    is_limited=is_limited,
+                    totals=start,
+                    classes=identity,
+                )
+            track.advance(totals, identity)
             yield track
 
     async def _skipped_bytes(
@@ -228,7 +247,7 @@ class EvidenceMonitor(Monitor):
         tracks = (track for own in self._tracks.values() for track in own)
         suspects = {index for track in tracks if track.check.doubts for index in track.devices}
         self._is_pending |= bool(suspects - self._programs.attached - self._programs.problems.keys())
-        await self._programs.watch(suspects, self._origins)
+        await watch_and_log(self._programs, suspects, self._origins)
 
     def _publish(self, composition: Composition, reading: DeviceReading, choice: Choice) -> None:
         self._note_used_nics(reading)
@@ -272,9 +291,9 @@ class EvidenceMonitor(Monitor):
         }
 
     def _other_nics(self, reading: DeviceReading) -> str:
-        """Name the used NICs that do not share an uplink's wire."""
+        """Name the used NICs that do not share an uplink's wire, as `node.uplinks` should name them."""
         nics = (index for index in self._used_nics if self._origins.get(index) is Origin.OTHER_NIC)
-        return ", ".join(sorted(reading.links[index].name for index in nics))
+        return ", ".join(sorted(link.name for link in shaped_for(nics, reading.links)))
 
     def _shared_nics(self, reading: DeviceReading) -> str:
         """List the uplinks, replacing each by its lower device if a used subinterface shares that. Else empty."""

@@ -39,23 +39,40 @@ _UNCHECKED: Final = Check()
 
 @dataclass(slots=True, kw_only=True)
 class Track:
-    """One pod and direction. `moved` is the last interval; `pod_bytes` is the traffic with the node's other pods."""
+    """One pod and direction. `moved` is the last interval; `pod_bytes` is the traffic with the node's other pods.
+
+    `classes` identifies the classes that `totals` were read from. If the last interval `is_void`, they were replaced in
+    it. `lost_bytes` and `lost_drops` make up for what the classes' counters have lost in all such intervals, on the
+    assumption that the classes saw all traffic.
+    """
 
     direction: Direction
     devices: tuple[int, ...]
     is_limited: bool
     totals: Totals
+    classes: object = None
     moved: Totals = STILL
+    is_void: bool = False
+    lost_bytes: int = 0
+    lost_drops: int = 0
     check: Check = _UNCHECKED
     cause: Cause = Cause.UPLINK
     pod_bytes: int = 0
     pod_packets: int = 0
 
-    def advance(self, totals: Totals) -> None:
-        """Take a reading. An interval in which a class was recreated, and so began at zero, does not count."""
+    def advance(self, totals: Totals, classes: object = None) -> None:
+        """Take a reading. An interval in which a class was recreated, and so began at zero, does not count.
+
+        The counters alone do not always show that: a new class soon overtakes one that lived for only a second.
+        """
         moved = STILL if totals == self.totals else Totals(*map(int.__sub__, totals, self.totals))
+        self.is_void = classes != self.classes or min(moved[:-1]) < 0
+        if self.is_void:
+            self.lost_bytes += max(0, moved.device_bytes) - moved.class_bytes
+            self.lost_drops -= moved.drops
         self.totals = totals
-        self.moved = moved if min(moved[:-1]) >= 0 else STILL
+        self.classes = classes
+        self.moved = STILL if self.is_void else moved
 
     def is_missed_by(self, counts: Counts) -> bool:
         """Check for traffic that the program did not see: it was removed, or another one now runs first."""
@@ -77,7 +94,7 @@ class Track:
         """
         moved = self.moved
         is_egress = self.direction is Direction.TX
-        if moved is STILL and not skipped_bytes:
+        if self.is_void or (moved is STILL and not skipped_bytes):
             return
         # Classes count drops in packets. Large packets are dropped first, so a mean that ACKs lower would be too small.
         packet_bytes = max(_FRAME_BYTES, moved.device_bytes // max(1, moved.device_packets))
