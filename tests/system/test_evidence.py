@@ -265,6 +265,8 @@ def test_filters_add_no_qdisc_return_after_removal_and_go_with_cleanup():
         with agent_on(rig, "tc", "clsact", limits={"egress": "1M"}, policy={"enable": False}) as agent:
             chat(bare, hooked, hooked.address)
             wait_until(lambda: is_counted(rig, "hooked"))
+            filters = rig.node.run(["tc", "filter", "show", "dev", hooked.link, "ingress"]).stdout
+            assert " handle 0x1 " not in filters, "other agents take that handle for their own"
             rig.node.run(["tc", "filter", "del", "dev", hooked.link, "ingress"])
             wait_until(lambda: "clsact" in agent.pod("bare")["evidence"]["egress"]["detail"])
             rig.node.run(["tc", "qdisc", "add", "dev", bare.link, "ingress"])

@@ -32,7 +32,7 @@ def test_the_total_falls_only_if_a_service_shares_the_bottleneck(is_shared):
         service.open(rig.pod("api"), server, server.address)
         upload.start()
         service.start_bursts(30_000, every_s=0.05)
-        time.sleep(16)
+        time.sleep(24)  # two probes, of which the first takes several steps
         path = path_of(daemon, Direction.TX)
         assert path["steps"], "the light service looks as if it lacked bandwidth, which starts a probe"
         assert (path["limit_bps"] is not None) is is_shared, str(path["steps"])

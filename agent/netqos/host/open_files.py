@@ -12,7 +12,7 @@ _WANTED: Final = 1 << 20
 
 
 def raise_limit() -> None:
-    """Raise the soft limit to the hard limit, which needs no privilege. containerd 2 sets a soft limit of only 1,024."""
+    """Raise the soft limit to the hard limit, which needs no privilege. Under containerd 2 it is only 1,024."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(OSError, ValueError):  # the daemon also works within the old limit
         resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, _WANTED)), hard))

@@ -77,7 +77,7 @@ def shaping_points(
 
 
 def shaped_for(indexes: Iterable[int], known: Mapping[int, Link]) -> list[Link]:
-    """Return the devices at which the traffic of these devices is shaped once: eth1 for eth1 and a VXLAN device on it."""
+    """Return the shaping points of these devices. For eth1 and a VXLAN device on it, that is only eth1."""
     points = shaping_points([known[index] for index in sorted(indexes)], (), known)
     return [point.link for point in points]
 

@@ -53,7 +53,7 @@ class Monitor(ABC):
     async def check(self, sources: Sources) -> float:
         """Update the results, and return the seconds until the next check.
 
-        Let a failed request to the kernel raise its error. The registry logs it, tries again, and reports it if it lasts.
+        Let a failed request to the kernel raise its error. The registry logs it, and reports it if it lasts.
         """
 
     async def close(self) -> None:  # noqa: B027 - most monitors own nothing

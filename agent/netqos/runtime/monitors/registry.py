@@ -35,7 +35,7 @@ SHOWN_S: Final = 60.0
 
 TOLERATED_ERRORS: Final = 2
 QUICK_RETRY_S: Final = 1.0
-"""A request to the kernel can fail by chance, as when a device goes. So a monitor keeps its results and soon tries again.
+"""A request to the kernel can fail by chance, as when a device goes. So a monitor keeps its results and tries again.
 
 It has failed after more than `TOLERATED_ERRORS` such errors, each within `SHOWN_S` of the previous one.
 """

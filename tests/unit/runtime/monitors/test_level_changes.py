@@ -1,4 +1,4 @@
-"""A pod that changes its level gets new classes, whose counters begin at zero. That is neither a bypass nor an escape."""
+"""A pod that changes its level gets new classes, which count from zero. That is neither a bypass nor an escape."""
 
 import contextlib
 import itertools

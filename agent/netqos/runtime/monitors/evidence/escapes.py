@@ -82,7 +82,7 @@ def _limited_devices(
 def _with_replaced_classes(
     counted: Mapping[PodUid, PodClasses], tracks: Tracks, direction: Direction
 ) -> dict[PodUid, PodClasses]:
-    """Add what the pods' earlier classes had counted, or the traffic of a pod that changes its level would seem to escape."""
+    """Add what the pods' earlier classes had counted, so that a change of level does not look like an escape."""
     return dict(counted) | {
         uid: PodClasses(classes.sent_bytes + track.lost_bytes, classes.drops + track.lost_drops)
         for uid, classes in counted.items()
