@@ -87,26 +87,27 @@ def test_the_ebpf_backend_has_its_own_rights_and_kernel_options(make_host):
 
 
 @pytest.mark.parametrize(
-    ("files", "verdict"),
+    ("files", "has_hint"),
     [
-        ({}, "warn"),
-        ({"/proc/sys/user/max_user_namespaces": "0"}, "warn"),
-        ({"/proc/sys/user/max_user_namespaces": "1000"}, "ok"),
+        ({}, True),
+        ({"/proc/sys/user/max_user_namespaces": "0"}, True),
+        ({"/proc/sys/user/max_user_namespaces": "1000"}, False),
         (
             {"/proc/sys/user/max_user_namespaces": "9", "/proc/sys/kernel/unprivileged_userns_clone": "0"},
-            "warn",
+            True,
         ),
         (
             {
                 "/proc/sys/user/max_user_namespaces": "9",
                 "/proc/sys/kernel/apparmor_restrict_unprivileged_userns": "1\n",
             },
-            "warn",
+            True,
         ),
     ],
 )
-def test_user_namespaces(make_host: Callable[[Files], Host], files: Files, verdict: str) -> None:
-    assert verdicts(host.user_namespaces(make_host(files))) == [verdict]
+def test_user_namespaces(make_host: Callable[[Files], Host], files: Files, has_hint: bool) -> None:
+    (check,) = host.user_namespaces(make_host(files))
+    assert (check.verdict.value, bool(check.hint)) == ("ok", has_hint)
 
 
 def test_kernel_options_from_the_running_kernel_or_from_boot(make_host: Callable[[Files], Host]) -> None:
@@ -156,6 +157,11 @@ def uplink(**changes: Any) -> UplinkFacts:
 def test_an_uplink(facts: UplinkFacts, settings: Settings, verdict: str, part: str) -> None:
     check = network._check_uplink(facts, settings)
     assert (check.verdict.value, part in check.text) == (verdict, True)
+
+
+def test_an_unknown_speed_is_no_warning_if_the_daemon_has_a_total():
+    check = network._check_uplink(uplink(speed_bps=None), Settings(), 58_000_000)
+    assert (check.verdict.value, "total 58 Mbit/s" in check.text) == ("ok", True)
 
 
 @pytest.mark.parametrize(("passed", "verdict"), [({}, "ok"), ({"up0": 0}, "ok"), ({"up0": 3}, "warn")])
@@ -266,9 +272,10 @@ def test_daemon_states() -> None:
 
 def test_the_daemons_scheduling_policy_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     with running() as path:
-        assert verdicts(host.scheduling(str(path))) == ["warn"]
+        (normal,) = host.scheduling(str(path))
+        assert (normal.verdict.value, "realtime" in normal.hint) == ("ok", True)
         monkeypatch.setattr(os, "sched_getscheduler", lambda _pid: os.SCHED_RR)
-        assert verdicts(host.scheduling(str(path))) == ["ok"]
+        assert [(check.verdict.value, check.hint) for check in host.scheduling(str(path))] == [("ok", "")]
     assert host.scheduling(str(path)) == []
 
 

@@ -37,7 +37,7 @@ def examine(call: Call, where: Host) -> list[Check]:
     checks, settings = daemon.configuration(call.arguments.config)
     checks = [*host.versions(where), *checks]
     daemon.ignore_counting_programs(call.client)
-    uplink_checks, links = network.uplinks(settings)
+    uplink_checks, links = network.uplinks(settings, daemon.uplink_totals(call.client))
     chosen, names = daemon.backend_choice(settings, links, call.client)
     settings = replace(settings, backends=names)
     uses_ebpf = EBPF in settings.backends

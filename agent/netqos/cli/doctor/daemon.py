@@ -102,6 +102,14 @@ def ignore_counting_programs(client: StatusClient) -> None:
         bpf.UNLISTED.update(client.get("/v1/node")["counting_programs"])
 
 
+def uplink_totals(client: StatusClient) -> dict[str, int]:
+    """Return the egress total of each uplink that has one. Only the daemon knows a total that comes from Kubernetes."""
+    with contextlib.suppress(Problem, KeyError, TypeError):  # `daemon` reports these
+        totals = {uplink["name"]: uplink["total_bps"]["tx"] for uplink in client.get("/v1/node")["uplinks"]}
+        return {name: total_bps for name, total_bps in totals.items() if total_bps}
+    return {}
+
+
 def receive_windows(client: StatusClient) -> list[Check]:
     """Say whether the daemon lowers receive windows. A node without them is still shaped, so nothing here warns."""
     hint = "the downloads are still shaped, with more headroom; docs/windows.md lists what windows need"

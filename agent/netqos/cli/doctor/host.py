@@ -20,8 +20,8 @@ EBPF_CAPABILITIES = {"CAP_BPF": 39, "CAP_PERFMON": 38}
 
 SCHEDULING = "scheduling"
 SCHEDULING_HINT = (
-    "netqosd requests real-time scheduling while network QoS is on: grant CAP_SYS_NICE (in Kubernetes, the realtime "
-    "component) or a real-time priority limit (in systemd, LimitRTPRIO=1)"
+    "on such a node, keep the control loop on time with the chart value realtime: true, the kustomize component "
+    "realtime, or LimitRTPRIO=1 in systemd"
 )
 
 _AT_THE_EDGE = "shapes the host's ingress, ipvlan, macvlan, and pods beside a CNI's ingress qdisc"
@@ -87,20 +87,18 @@ def rights(host: Host, *, uses_ebpf: bool = False) -> list[Check]:
 
 
 def user_namespaces(host: Host) -> list[Check]:
-    """Check that unprivileged user namespaces work, as the demo and the tests need them without root."""
+    """Say whether unprivileged user namespaces work. The agent does not need them, so nothing here warns."""
     name = "user namespaces"
     hint = "needed only for the demo without root"
     limit = host.read("/proc/sys/user/max_user_namespaces")
     if limit is None:
-        return [warn(name, "not supported by this kernel (CONFIG_USER_NS)", hint)]
+        return [ok(name, "not supported by this kernel (CONFIG_USER_NS)", hint)]
     if limit == "0":
-        return [warn(name, "disabled (user.max_user_namespaces is 0)", hint)]
+        return [ok(name, "disabled (user.max_user_namespaces is 0)", hint)]
     if host.read("/proc/sys/kernel/unprivileged_userns_clone") == "0":
-        return [warn(name, "for root only (kernel.unprivileged_userns_clone is 0)", hint)]
+        return [ok(name, "for root only (kernel.unprivileged_userns_clone is 0)", hint)]
     if host.read("/proc/sys/kernel/apparmor_restrict_unprivileged_userns") == "1":
-        return [
-            warn(name, "restricted by AppArmor (kernel.apparmor_restrict_unprivileged_userns is 1)", hint)
-        ]
+        return [ok(name, "restricted by AppArmor (kernel.apparmor_restrict_unprivileged_userns is 1)", hint)]
     return [ok(name, "available to unprivileged users")]
 
 
@@ -167,7 +165,7 @@ def cgroups(host: Host, root: Path) -> list[Check]:
 
 
 def scheduling(path: str) -> list[Check]:
-    """Check whether the process behind the status socket has real-time scheduling; skip if there is none."""
+    """Say whether the process behind the status socket has real-time scheduling, which is optional."""
     pid = _listener_pid(path)
     if pid is None:
         return []
@@ -181,8 +179,8 @@ def scheduling(path: str) -> list[Check]:
         ]
     if policy in {os.SCHED_RR, os.SCHED_FIFO}:
         return [ok(SCHEDULING, "netqosd has real-time scheduling")]
-    text = "netqosd has normal scheduling: its control loop runs late when all CPUs are busy"
-    return [warn(SCHEDULING, text, SCHEDULING_HINT)]
+    text = "netqosd has normal scheduling, which is enough unless all CPUs are busy"
+    return [ok(SCHEDULING, text, SCHEDULING_HINT)]
 
 
 def _listener_pid(path: str) -> int | None:

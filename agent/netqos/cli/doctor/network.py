@@ -25,8 +25,8 @@ _HTB_GLOB = struct.Struct("=16xI")
 """`direct_pkts` in struct tc_htb_glob."""
 
 
-def uplinks(settings: Settings) -> tuple[list[Check], LinkReport]:
-    """Check the state and speed of the devices that would be shaped."""
+def uplinks(settings: Settings, totals_bps: Mapping[str, int]) -> tuple[list[Check], LinkReport]:
+    """Check the state and speed of the devices that would be shaped. `totals_bps` has the daemon's totals by device."""
     try:
         links = LinkTracker()
     except OSError as problem:
@@ -41,11 +41,11 @@ def uplinks(settings: Settings) -> tuple[list[Check], LinkReport]:
             fail("uplinks", text, "name the devices in node.uplinks"),
             *from_findings("uplinks", report.findings),
         ], report
-    checks = [_check_uplink(uplink, settings) for uplink in report.uplinks]
+    checks = [_check_uplink(uplink, settings, totals_bps.get(uplink.name)) for uplink in report.uplinks]
     return [*checks, *from_findings("uplinks", report.findings)], report
 
 
-def _check_uplink(uplink: UplinkFacts, settings: Settings) -> Check:
+def _check_uplink(uplink: UplinkFacts, settings: Settings, daemons_total_bps: int | None = None) -> Check:
     if not uplink.present:
         return fail(
             "uplinks",
@@ -57,6 +57,8 @@ def _check_uplink(uplink: UplinkFacts, settings: Settings) -> Check:
     total = uplink.configured.tx or settings.bandwidth.tx
     if total is not None:
         return ok("uplinks", f"{uplink.name} is up, total {rate(total)} by configuration, MTU {uplink.mtu}")
+    if daemons_total_bps is not None and daemons_total_bps != uplink.speed_bps:
+        return ok("uplinks", f"{uplink.name} is up, total {rate(daemons_total_bps)}, MTU {uplink.mtu}")
     if uplink.speed_bps is None:
         text = f"{uplink.name} is up, its speed is unknown"
         return warn(
