@@ -52,6 +52,7 @@ nav:
   - Install:
       - Helm: install/helm.md
       - kustomize: install/kustomize.md
+      - Beside Koordinator: install/koordinator.md
       - systemd: install/systemd.md
       - The kubectl plugin: install/plugin.md
       - The controller: install/controller.md

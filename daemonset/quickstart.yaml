@@ -1,5 +1,6 @@
-# Chart values for a first install. They need no edit. Copy this file to netqos-values.yaml, and keep the copy: later
-# changes are edits of it (docs/install/helm.md). L0 is the highest level, L1 is for services and L2 for batch jobs.
+# The place for your own chart values. Copy this file to netqos-values.yaml, and keep the copy: every later change is an
+# edit of it (docs/install/helm.md). Unedited, it repeats the chart's defaults. Write each key once, because YAML keeps
+# only the last. L0 is the highest level, L1 is for services and L2 for batch jobs.
 config:
   node:
     # Shape nothing, except on nodes with the label netqos.koordinator.sh/mode=enforce.
@@ -20,7 +21,8 @@ config:
       # - match: [ci, "spark-*"]
       #   defaultLevel: l2
       #   levels: [l2]
-      # Only these namespaces may use L0. The last two keys keep the rights that kube-system has by default.
+      # Only the system namespaces may use L0, unless an entry says levels: [l0, l1, l2].
+      # The last two keys keep the rights that kube-system has without an entry.
       - match: [kube-system, netqos-system]
         defaultLevel: l1
         minimum: true
@@ -30,7 +32,3 @@ config:
       # Under the cluster controller, their projects must grant L1.
       - match: ["*"]
         defaultLevel: l1
-        levels: [l1, l2]
-
-# DO NOT PASTE A SECOND `config:` HERE. YAML keeps only the last one, so every node would enforce, without the
-# settings above. Merge an example's keys into the block above; the same goes for `node:` and `policy:`.

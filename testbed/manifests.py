@@ -5,15 +5,19 @@
 
 from __future__ import annotations
 
+import copy
 import functools
 import json
 import os
 import subprocess
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from pathlib import Path
 
 import yaml
 
+from netqos.settings.loader import parse_documents
+from netqos.settings.values import Settings
 from testbed.apiserver.client import Document
 from testbed.environment import ROOT
 
@@ -52,6 +56,34 @@ def helm(renderer: Path, namespace: str, values: Mapping[str, object] | None = N
 def by_name(documents: Iterable[Document]) -> dict[tuple[str, str], Document]:
     """Index objects by kind and name."""
     return {(document["kind"], document["metadata"]["name"]): document for document in documents}
+
+
+def without_chart_config(documents: Iterable[Document]) -> list[Document]:
+    """Return copies of the chart's objects without its own configuration files, which kustomize does not have."""
+    copies = copy.deepcopy(list(documents))
+    for document in copies:
+        if (document["kind"], document["metadata"]["name"]) == ("ConfigMap", "netqos"):
+            document["data"] = {"netqos.yaml": document["data"]["netqos.yaml"]}
+        elif document["kind"] in {"DaemonSet", "Deployment"}:
+            volumes = document["spec"]["template"]["spec"]["volumes"]
+            (source,) = (volume["configMap"] for volume in volumes if volume["name"] == "config")
+            source["items"] = [item for item in source["items"] if item["key"] == "netqos.yaml"]
+            if document["kind"] == "DaemonSet":
+                del source["items"]
+            else:
+                document["spec"]["template"]["metadata"].pop("annotations", None)
+    return copies
+
+
+def settings_of(documents: Iterable[Document]) -> Settings:
+    """Return the settings that an agent reads from the files that its pod mounts."""
+    objects = by_name(documents)
+    files = objects["ConfigMap", "netqos"]["data"]
+    volumes = objects["DaemonSet", "netqos"]["spec"]["template"]["spec"]["volumes"]
+    (source,) = (volume["configMap"] for volume in volumes if volume["name"] == "config")
+    paths = {item["path"]: item["key"] for item in source.get("items", ()) if item["key"] in files}
+    keys = ["netqos.yaml", *(paths[path] for path in sorted(paths) if path.startswith("conf.d/"))]
+    return replace(parse_documents([(key, files[key]) for key in keys]), places={})
 
 
 def is_hook(document: Document) -> bool:

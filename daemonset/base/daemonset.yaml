@@ -56,9 +56,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
-            # Listen on the pod's address only. The brackets are accepted for IPv4 and IPv6.
+            # Listen on the pod's address. The brackets are accepted for IPv4 and IPv6.
             - name: NETQOS_METRICS_LISTEN
               value: "[$(POD_IP)]:9469"
+            # /metrics names the pods, so it answers only clients on the node. See components/remote-metrics.
+            - name: NETQOS_METRICS_LOCAL
+              value: "true"
             - name: NETQOS_EBPF_PIN_PATH
               value: /run/bpffs/netqos
           ports:

@@ -1,4 +1,4 @@
-# The defaults give the same objects as daemonset/overlays/plain.
+# These defaults are the recommended install: every node observes, and shapes once you let it enforce.
 
 image:
   repository: netqos
@@ -9,18 +9,15 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# netqosd configuration, merged over the defaults. systemd/netqos.yaml lists every key.
-# Write `config:` only once in a file: YAML keeps only the last.
+# netqosd's configuration. systemd/netqos.yaml lists every key. The chart's defaults.yaml sets these unless you do:
+#   node.mode: observe       shape nothing, except on nodes with the label netqos.koordinator.sh/mode=enforce
+#   node.hostIngress: auto   keep image pulls from slowing the pods
+#   policy.enable: true      switch the levels on
+#   policy.batchPods         put the pods of Jobs and CronJobs in L2
+#   policy.namespaces        put all other pods in L1
+# Your list replaces the chart's. daemonset/quickstart.yaml spells all five out, for you to copy and edit.
 config: {}
-#  policy:
-#    enable: true
-#    # Label selectors for the pods that are in L2, here those of Jobs and CronJobs.
-#    batchPods:
-#      - matchExpressions: [{key: job-name, operator: Exists}]
 #  node:
-#    # Recommended: shape the host's downloads from the ports 80, 443 and 5000, such as image pulls, in L1. l1 or l2
-#    # shapes those from any port, such as network storage. The default is off.
-#    hostIngress: auto
 #    # Totals by node labels; the first match applies.
 #    pools:
 #      - nodeSelector: {matchLabels: {node.kubernetes.io/instance-type: m5.large}}
@@ -58,7 +55,7 @@ tolerations:
 maxUnavailable: 10%
 podAnnotations: {}
 podLabels: {}
-# Environment variables in addition to NODE_NAME, POD_IP and NETQOS_METRICS_LISTEN.
+# Environment variables in addition to NODE_NAME, POD_IP, NETQOS_METRICS_LISTEN and NETQOS_METRICS_LOCAL.
 env: []
 # Host directories for another backend: [{name: mine, path: /var/lib/mine}]. The terway backend's is always mounted.
 hostFolders: []
@@ -68,9 +65,9 @@ cniResults: /var/lib/cni/results
 
 # Port for metrics and probes, on the pod's address. Overrides `config.metrics.listen`, which must not be null.
 metricsPort: 9469
-# Serve metrics, which contain pod names, on the node's loopback address only. The kubelet's probes still work, but
-# Prometheus cannot scrape the pod.
-metricsLocal: false
+# Whether /metrics, which names the pods, answers only clients on the node. The probes answer every client.
+# Default: true, unless you turn on podMonitor, rules or dashboard below.
+metricsLocal: null
 
 # Objects for the Prometheus Operator and Grafana (docs/alerts.md).
 monitoring:

@@ -1,5 +1,5 @@
-# NodeSLO for clusters without Koordinator. Koordinator's CRD has the same name, group and version, so never apply this
-# one where Koordinator is installed. Fields that netqos reads are typed; all others are preserved.
+# NodeSLO for clusters without Koordinator. Koordinator's CRD has the same name, group and version, so install this one
+# with `kubectl create`, which leaves an existing CRD alone. Fields that netqos reads are typed; all others are preserved.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -7,7 +7,6 @@ metadata:
   labels:
     app.kubernetes.io/name: netqos
     app.kubernetes.io/part-of: netqos
-    # Lets kubectl skip the CRD of an overlay: -l 'app.kubernetes.io/component!=crd'.
     app.kubernetes.io/component: crd
 spec:
   group: slo.koordinator.sh

@@ -207,7 +207,7 @@ The link of {NAME} carries {LINK_BPS // 10**6} Mbit/s. Beyond it are the other n
 with iperf3 servers on ports {PORTS[0]} to {PORTS[-1]}. In a root shell:
 
     eval "$(./dev node env)"
-    helm install netqos daemonset/chart -n netqos-system --create-namespace --wait -f daemonset/quickstart.yaml
+    helm install netqos daemonset/chart -n netqos-system --create-namespace --wait
     kubectl netqos status
     ./dev node stop
 

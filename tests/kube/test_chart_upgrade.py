@@ -50,7 +50,7 @@ def notes(renderer, apiserver, values, *, flag="--set"):
 @pytest.mark.parametrize(
     ("values", "is_off"),
     [
-        ("config.log.level=info", True),
+        ("config.log.level=info", False),
         ("config.policy.enable=true", False),
         ("config.policy.enable=On", False),
         ("config.policy.enable=false", True),
@@ -75,7 +75,8 @@ def test_notes_say_that_labelled_nodes_enforce_in_observe_mode(renderer, apiserv
     ("appended", "mode", "in_l2"),
     [
         ("", "observe", "none"),
-        ("config: {policy: {enable: true}}", "enforce", "none"),
+        ("config: {policy: {enable: true}}", "observe", "none"),
+        ("config: {node: {mode: enforce}}", "enforce", "none"),
         ("  policy: {namespaces: [{match: [ci, spark-*], defaultLevel: L2}]}", "observe", "ci, spark-*"),
         ("  policy: {namespaces: [{match: ['*']}, {match: [ci], defaultLevel: l2}]}", "observe", "none"),
         ("  policy: {namespaces: [{match: ['c?']}, {match: [ci, etl], defaultLevel: l2}]}", "observe", "etl"),
@@ -88,7 +89,7 @@ def test_notes_state_the_mode_and_the_namespaces_in_l2(
     values.write_text((ROOT / "daemonset/quickstart.yaml").read_text() + appended)
     notes_text = notes(renderer, apiserver, values, flag="--values")
     assert re.findall(r"Mode: (\w+).*\n.* L2 .*: (.*)\.", notes_text) == [(mode, in_l2)]
-    assert f"select pods for L2: {'none' if appended else 'job-name'}." in notes_text
+    assert "select pods for L2: job-name." in notes_text
 
 
 @pytest.mark.parametrize("enabled", [True, False])

@@ -28,7 +28,7 @@ def container_of(objects: dict[tuple[str, str], Document]) -> Document:
 @pytest.mark.parametrize(
     ("component", "values"),
     [
-        ("local-metrics", {"metricsLocal": True}),
+        ("remote-metrics", {"metricsLocal": False}),
         ("kubelet", {"config": {"kubernetes": {"kubelet": "auto"}}}),
         ("publish-status", {"config": {"kubernetes": {"publishStatus": True}}}),
         ("no-bpf", {"bpf": False}),
@@ -56,11 +56,22 @@ def test_component_matches_the_chart_value(  # noqa: PLR0917 - fixtures and one 
         kube.api.apply(kube.api.path_of(manifest), manifest, dryRun="All", fieldValidation="Strict")
 
 
-def test_probes_use_the_local_metrics_address(renderer: Path) -> None:
-    container = container_of(by_name(helm(renderer, "ns", {"metricsLocal": True, "metricsPort": 9999})))
-    assert container["env"]["NETQOS_METRICS_LISTEN"]["value"] == "127.0.0.1:9999"
-    for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
-        assert container[probe]["httpGet"]["host"] == "127.0.0.1"
+@pytest.mark.parametrize(
+    ("values", "is_local"),
+    [
+        ({}, "true"),
+        ({"metricsLocal": True}, "true"),
+        ({"metricsLocal": False}, "false"),
+        ({"monitoring": {"podMonitor": True}}, "false"),
+        ({"monitoring": {"rules": True}}, "false"),
+        ({"monitoring": {"dashboard": True}}, "false"),
+        ({"monitoring": {"dashboard": True}, "metricsLocal": True}, "true"),
+    ],
+)
+def test_metrics_are_local_until_the_user_monitors_and_the_port_stays_on_the_node(renderer, values, is_local):
+    container = container_of(by_name(helm(renderer, "ns", values)))
+    assert container["env"]["NETQOS_METRICS_LOCAL"]["value"] == is_local
+    assert container["env"]["NETQOS_METRICS_LISTEN"]["value"] == "[$(POD_IP)]:9469"
 
 
 @pytest.fixture

@@ -3,26 +3,31 @@
 from __future__ import annotations
 
 import itertools
-import json
+import re
+import shlex
 import shutil
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import yaml
 
+from netqos.engine.pods.namespace_policy import permissions_in
+from netqos.model.levels import Level
+from netqos.model.mode import Mode
 from netqos.rig.processes import CommandFailed, run_tool
 from testbed.apiserver.crds import CRDS, is_served
 from testbed.apiserver.kube import CORE, NODESLOS, RBAC
-from testbed.manifests import CHART, DAEMONSET
+from testbed.environment import ROOT
+from testbed.manifests import CHART, DAEMONSET, settings_of
 from testbed.waiting import wait_until
-from tests.compat.release import BEFORE_AUTO
+from tests.compat.release import LATEST
 from tests.kube.koordinator_crd import koordinator_crd
 
 pytestmark = pytest.mark.timeout(300)
 
 SPEC = {"systemStrategy": {"totalNetworkBandwidth": "10G"}}
-WITHOUT_CRD = "--selector=app.kubernetes.io/component!=crd"
 # No controller runs here that could complete the cleanup job.
 NETQOS = ("--namespace=netqos-system", "--create-namespace", "--set=cleanup.enable=false")
 INSTALLED = {
@@ -217,45 +222,121 @@ def test_koordinators_crd_is_restored_after_the_first_release_overwrote_it(
     assert (has_koordinators_schema(cluster), cluster.slo_specs()) == (True, [SPEC])
 
 
-def test_overlay_first_hands_the_crd_over_and_then_skips_it(cluster, helm, koordinator):
-    plain = ("--kustomize", DAEMONSET / "overlays/plain")
-    cluster.run("kubectl", "apply", *plain)
-    cluster.create_slo()
-    hand_over(cluster, helm, koordinator)
-    assert has_koordinators_schema(cluster)
-    before = cluster.crd()
-    cluster.run("kubectl", "apply", *plain, WITHOUT_CRD)
-    assert (cluster.crd(), cluster.slo_specs()) == (before, [SPEC])
-
-
-def test_removing_an_overlay_keeps_the_nodeslos(cluster):
-    plain = ("--kustomize", DAEMONSET / "overlays/plain")
-    cluster.run("kubectl", "apply", *plain)
+@pytest.mark.parametrize("overlay", ["plain", "ebpf"])
+def test_kustomize_leaves_koordinators_crd_and_nodeslos_alone(cluster, koordinator, overlay):
+    cluster.run("kubectl", "apply", "--filename", koordinator / "templates")
     cluster.create_slo()
     before = cluster.crd()
-    cluster.run("kubectl", "delete", *plain, WITHOUT_CRD, "--wait=false")
+    with pytest.raises(CommandFailed, match="AlreadyExists"):
+        cluster.run("kubectl", "create", "--kustomize", DAEMONSET / "crd")
+    manifests = ("--kustomize", DAEMONSET / "overlays" / overlay)
+    cluster.run("kubectl", "apply", *manifests)
+    assert (len(cluster.daemonsets()), cluster.crd()) == (1, before)
+    cluster.run("kubectl", "delete", *manifests, "--wait=false")
     assert (cluster.daemonsets(), cluster.crd(), cluster.slo_specs()) == ([], before, [SPEC])
 
 
-def test_the_documented_steps_from_0_2_0_and_back_grant_and_drop_ebpfs_rights(cluster, helm, tmp_path):
-    def state():
-        values = json.loads(cluster.run(helm, "get", "values", "netqos", NETQOS[0], "--output=json"))
-        container = cluster.daemonsets()[0]["spec"]["template"]["spec"]["containers"][0]
-        has_mount = any(mount["name"] == "bpffs" for mount in container["volumeMounts"])
-        assert has_mount == ("PERFMON" in container["securityContext"]["capabilities"]["add"])
-        return values.get("config", {}).get("backends"), has_mount
+def test_the_crd_of_the_separate_step_is_handed_over(cluster, helm, koordinator):
+    cluster.run("kubectl", "create", "--kustomize", DAEMONSET / "crd")
+    cluster.create_slo()
+    hand_over(cluster, helm, koordinator)
+    assert (has_koordinators_schema(cluster), cluster.slo_specs()) == (True, [SPEC])
 
-    BEFORE_AUTO.unpack(tmp_path)
-    released = tmp_path / "daemonset/chart"
-    upgrade = ("upgrade", "netqos", CHART, NETQOS[0], "--reset-then-reuse-values")
-    repair = ("upgrade", "netqos", released, NETQOS[0], "--reset-then-reuse-values")
-    cluster.run(helm, "install", "netqos", released, *NETQOS)
-    for step, expected in (
-        (upgrade, (None, True)),
-        ((*upgrade, "--set=config.backends={tc},ebpf=true"), (["tc"], True)),
-        (("rollback", "netqos", "1", NETQOS[0]), (None, False)),
-        ((*repair, "--set=ebpf=true"), (None, True)),
-        ((*upgrade, "--set=ebpf=false"), (None, False)),
-    ):
-        cluster.run(helm, *step)
-        assert state() == expected, step
+
+def test_the_upgrades_first_step_keeps_kubectl_from_pruning_the_crd(cluster, tmp_path):
+    LATEST.unpack(tmp_path)
+    prune = ("--prune", "--selector=app.kubernetes.io/part-of=netqos")
+    prune += ("--prune-allowlist=apiextensions.k8s.io/v1/CustomResourceDefinition",)
+    cluster.run("kubectl", "apply", "--kustomize", tmp_path / "daemonset/overlays/plain")
+    cluster.create_slo()
+    upgrade = ("kubectl", "apply", "--kustomize", DAEMONSET / "overlays/plain", *prune)
+    assert "pruned" in cluster.run(*upgrade, "--dry-run=client")
+    page = (ROOT / "docs/install/upgrade.md").read_text().replace("\\\n", "")
+    for command in re.findall(r"^kubectl \w+ crd .*", page, re.MULTILINE):
+        cluster.run(*shlex.split(command))
+    cluster.run(*upgrade)
+    assert (cluster.crd()["deletionTimestamp"], cluster.slo_specs()) == (None, [SPEC])
+
+
+def installed(cluster):
+    """Return the installed agents' settings and environment."""
+    (daemonset,) = cluster.daemonsets()
+    config = cluster.api.get(f"{CORE}/namespaces/netqos-system/configmaps/netqos")
+    variables = daemonset["spec"]["template"]["spec"]["containers"][0]["env"]
+    environment = {variable["name"]: variable.get("value") for variable in variables}
+    return settings_of([daemonset | {"kind": "DaemonSet"}, config]), environment
+
+
+def behaviour(cluster):
+    """Return the installed settings, with each namespace's permissions in place of the entries that give them."""
+    settings, environment = installed(cluster)
+    permissions = [permissions_in(settings, name) for name in ("kube-system", "infra", "ci", "shop")]
+    rights = [replace(permitted.rule, match=(), levels=permitted.levels) for permitted in permissions]
+    is_local = (
+        environment.get("NETQOS_METRICS_LOCAL") == "true"
+        or "127.0.0.1" in environment["NETQOS_METRICS_LISTEN"]
+    )
+    is_on = bool(settings.policy.enabled)
+    return (
+        replace(settings, namespaces=None, policy=replace(settings.policy, enabled=is_on)),
+        rights,
+        is_local,
+    )
+
+
+def apply_values(cluster, helm, text, chart=CHART):
+    values = cluster.folder / "values.yaml"
+    values.write_text(text)
+    cluster.run(
+        helm, "upgrade", "--install", "netqos", chart, *NETQOS, "--reset-values", f"--values={values}"
+    )
+
+
+def refused_block(cluster, helm, text):
+    """Return the values that Helm prints when it refuses an upgrade, which must change nothing."""
+    before = installed(cluster)
+    with pytest.raises(CommandFailed, match=r"name no config\.node\.mode") as refusal:
+        apply_values(cluster, helm, text)
+    assert installed(cluster) == before
+    return re.search(r"^config:\n.*?\n\n", str(refusal.value), re.DOTALL | re.MULTILINE)[0]
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        "{}",
+        "{metricsLocal: true, config: {node: {hostIngress: l2}, policy: {enable: true, systemNamespaces: [infra]}}}",
+        "config: {policy: {namespaces: [{match: [ci], levels: [l2]}, {match: ['sh*'], defaultLevel: l1}]}}",
+        "config: {node: {mode: null}, policy: {networkQOSStrategy: {enable: true}}}",
+    ],
+)
+def test_an_upgrade_that_would_stop_enforcing_is_refused_with_the_values_that_keep_the_behaviour(
+    cluster, helm, tmp_path, values
+):
+    LATEST.unpack(tmp_path)
+    apply_values(cluster, helm, values, tmp_path / "daemonset/chart")
+    settings, rights, is_local = behaviour(cluster)
+    # That release allowed L0 wherever no entry named the levels.
+    rights = [replace(rule, levels=frozenset(Level)) if Level.L1 in rule.levels else rule for rule in rights]
+    apply_values(cluster, helm, refused_block(cluster, helm, values))
+    assert behaviour(cluster) == (settings, rights, is_local)
+
+
+def test_the_manual_and_the_changelog_give_the_block_that_helm_prints(cluster, tmp_path):
+    LATEST.unpack(tmp_path)
+    apply_values(cluster, "helm4", "", tmp_path / "daemonset/chart")
+    printed = yaml.safe_load(refused_block(cluster, "helm4", ""))
+    for page in ("docs/install/upgrade.md", "CHANGELOG.md"):
+        blocks = re.findall(r"```yaml\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
+        assert printed in map(yaml.safe_load, blocks), page
+
+
+def test_a_pasted_second_config_is_refused_and_a_deleted_setting_ends(cluster, helm):
+    enforcing = "config: {node: {mode: enforce, bandwidth: 1G}}\n"
+    apply_values(cluster, helm, enforcing)
+    block = refused_block(cluster, helm, enforcing + "config: {log: {level: debug}}\n")
+    assert yaml.safe_load(block) == yaml.safe_load(enforcing)
+    apply_values(cluster, helm, "config: {node: {mode: observe, bandwidth: 1G}}")
+    apply_values(cluster, helm, "")
+    settings, _ = installed(cluster)
+    assert (settings.mode, settings.bandwidth.tx) == (Mode.OBSERVE, None)

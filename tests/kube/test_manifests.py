@@ -12,6 +12,7 @@ import pytest
 import yaml
 
 from netqos.cli.daemon import main as netqosd
+from netqos.model.mode import Mode
 from netqos.settings.values import Settings
 from netqos.sources.environment import METRICS_LISTEN, metrics_listen
 from netqos_terway.options import DEFAULT_FOLDER
@@ -28,7 +29,9 @@ from testbed.manifests import (
     helm,
     is_for_cleanup,
     kustomize,
+    settings_of,
     with_component,
+    without_chart_config,
 )
 from testbed.waiting import wait_until
 
@@ -128,16 +131,16 @@ def test_overlay_sets_the_label_that_admits_its_pods(rendered: Rendered) -> None
 
 
 @pytest.mark.parametrize(("overlay", "variant"), [("plain", "default"), ("restricted", "openshift")])
-def test_chart_and_overlay_give_the_same_objects(overlay: str, variant: str, rendered: Rendered) -> None:
+def test_chart_and_overlay_differ_only_in_the_configuration(
+    overlay: str, variant: str, rendered: Rendered
+) -> None:
     expected = by_name(rendered(f"kustomize/{overlay}"))
     del expected["Namespace", "netqos-system"]
-    # The chart creates the CRD only after asking a cluster; see test_crd_install.py.
-    del expected[CRD]
-    assert by_name(without_cleanup(rendered(f"helm/{variant}"))) == expected
+    assert by_name(without_chart_config(without_cleanup(rendered(f"helm/{variant}")))) == expected
 
 
 def test_beside_koordinator_only_the_namespace_differs_and_the_crd_is_left_alone(renderer: Path) -> None:
-    expected = by_name(without_cleanup(helm(renderer, "koordinator-system")))
+    expected = by_name(without_chart_config(without_cleanup(helm(renderer, "koordinator-system"))))
     assert CRD not in expected
     assert by_name(kustomize(renderer, "koordinator")) == expected
 
@@ -192,14 +195,12 @@ def test_the_terway_folder_is_mounted_once(
     ]
 
 
-@pytest.mark.parametrize("overlay", OVERLAYS)
-def test_the_component_existing_crd_removes_only_the_crd(
-    overlay: str, renderer: Path, tmp_path: Path
-) -> None:
-    expected = {
-        key: manifest for key, manifest in by_name(kustomize(renderer, overlay)).items() if key != CRD
-    }
-    assert by_name(with_component(renderer, overlay, "existing-crd", tmp_path)) == expected
+@pytest.mark.parametrize("overlay", [*OVERLAYS, "ebpf"])
+def test_an_overlay_enforces_and_has_no_crd(overlay, renderer, tmp_path):
+    objects = kustomize(renderer, overlay)
+    assert CRD not in by_name(objects)
+    assert settings_of(objects).mode is Mode.ENFORCE
+    assert with_component(renderer, overlay, ("existing-crd", "local-metrics"), tmp_path) == objects
 
 
 def test_host_cgroup_namespace_is_opt_in(renderer: Path, kube: Kube, tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ import yaml
 from netqos.cluster.model.claims import claim_of
 from netqos.settings.loader import parse_documents
 from testbed.environment import ROOT
-from testbed.manifests import by_name, helm
+from testbed.manifests import helm, settings_of
 
 PAGES = {path: path.read_text() for path in (ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md")))}
 QUICKSTART = yaml.safe_load((ROOT / "daemonset/quickstart.yaml").read_text())
@@ -17,7 +17,8 @@ VALUES_BLOCK = re.compile(r"^```yaml\n((?:config|controller|monitoring):\n.*?)^`
 
 def examples():
     for path, text in PAGES.items():
-        if path.parent.name in {"install", "tasks"}:
+        # The upgrade's block restores the earlier defaults on purpose.
+        if path.parent.name in {"install", "tasks"} and path.name != "upgrade.md":
             for number, block in enumerate(VALUES_BLOCK.findall(text)):
                 yield pytest.param(yaml.safe_load(block), id=f"{path.stem}-{number}")
 
@@ -31,15 +32,8 @@ def merged(values, changes):
 
 @pytest.mark.parametrize("example", list(examples()))
 def test_an_example_is_valid_and_keeps_the_levels_of_the_namespaces(renderer, example):
-    objects = by_name(helm(renderer, "netqos-system", merged(QUICKSTART, example)))
-    config = yaml.safe_load(objects["ConfigMap", "netqos"]["data"]["values.yaml"])
-    assert config["policy"]["namespaces"] == QUICKSTART["config"]["policy"]["namespaces"]
-
-
-def test_the_quickstart_opens_l0_only_to_the_system_namespaces():
-    entries = QUICKSTART["config"]["policy"]["namespaces"]
-    with_l0 = [entry["match"] for entry in entries if "l0" in entry.get("levels", ["l0"])]
-    assert (with_l0, entries[-1]["match"]) == ([["kube-system", "netqos-system"]], ["*"])
+    settings = settings_of(helm(renderer, "netqos-system", merged(QUICKSTART, example)))
+    assert settings.namespaces == settings_of(helm(renderer, "netqos-system")).namespaces
 
 
 def levels_under(values, labels):
@@ -77,23 +71,26 @@ def test_every_page_that_gives_the_first_install_has_the_readmes_command():
         if "--create-namespace" in text
     }
     (command,) = installs["README.md"]
-    from_clone = re.sub(r"oci://\S+", "daemonset/chart", command).replace("netqos-values", "tutorial-values")
-    assert installs.pop("tutorial.md") == [from_clone]
-    assert installs == {name: [command] for name in ("README.md", "chart-values.md", "helm.md")}
+    assert installs.pop("tutorial.md") == [re.sub(r"oci://\S+", "daemonset/chart", command)]
+    assert installs.pop("helm.md") == [command]
+    assert installs.pop("chart-values.md") == [f"{command} -f netqos-values.yaml"]
+    assert installs.pop("koordinator.md") == [f"{command} -f netqos-values.yaml"]
+    assert installs.keys() == {"README.md"}
 
 
 def test_the_helm_page_installs_with_the_readmes_commands():
     """The README's commands run in tests/node/test_quick_start.py."""
     page = PAGES[ROOT / "docs/install/helm.md"]
     steps = commands(page.partition("\n## Install netqos\n")[2].partition("\n## ")[0])
-    assert [step.split()[0] for step in steps] == ["./dev", "cp", "helm", "pipx", "kubectl"]
+    assert [step.split()[0] for step in steps] == ["./dev", "helm", "pipx", "kubectl"]
     assert set(steps) <= set(commands(PAGES[ROOT / "README.md"]))
 
 
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: str(path.relative_to(ROOT)))
-def test_no_command_resets_the_values_or_bypasses_the_values_file(path):
+def test_every_upgrade_takes_all_values_from_the_values_file(path):
     text = PAGES[path].replace("\\\n", "")
     for command in re.findall(r"helm upgrade netqos .*", text):
-        assert "--reset-then-reuse-values" in command
-        assert "--set config." not in command
+        assert re.search(r"-f \S+-values.yaml", command)
+        assert "--set" not in command
+    assert "--reset-then-reuse-values" not in text or path.name in {"upgrade.md", "batch-pods.md"}
     assert "--set-json" not in text

@@ -31,7 +31,7 @@ VALUES = {
     "config": {
         "backends": ["tc"],
         "policy": {"enable": True},
-        "node": {"bandwidth": {"tx": "1G", "rx": "1G"}},
+        "node": {"mode": "enforce", "bandwidth": {"tx": "1G", "rx": "1G"}},
     },
     "controller": {"enabled": True, "replicas": 1, "nodeSelector": {HOSTNAME: "worker-1"}},
     # A Job that may run on the dead node is bound to it.

@@ -10,14 +10,13 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from netqos import __version__
 from netqos.model.levels import Direction
-from testbed.manifests import helm, is_for_cleanup, kustomize
-from testbed.node.cluster import DAEMONSET, NAMESPACE, Cluster
+from testbed.manifests import kustomize
+from testbed.node.cluster import NAMESPACE, Cluster
 from testbed.node.load import Load
 from testbed.node.pods import Pods
 from testbed.node.real_node import wait_until
@@ -72,22 +71,12 @@ def test_probes_pass_and_metrics_are_served_on_the_node_address(deployed: Cluste
     assert (status["ready"], status["started"], status["restartCount"]) == (True, True, 0)
     ask = ["busybox", "wget", "-q", "-O", "-", f"http://{deployed.node.node.address}:9469/metrics"]
     assert "netqos_source_state" in deployed.node.machine.run(ask).stdout
+    assert "403" in deployed.node.wire.run(ask, check=False).stderr
 
 
 def test_daemon_pod_is_in_l0(deployed: Cluster) -> None:
     meta = deployed.pod()["metadata"]
     assert deployed.ask("explain", f"{meta['namespace']}/{meta['name']}")["pod"]["level"] == "L0"
-
-
-def test_applying_the_chart_over_the_overlay_changes_nothing(deployed: Cluster, renderer: Path) -> None:
-    def metadata() -> list[Any]:
-        """Return the DaemonSet's metadata without resourceVersion, which also changes with its status."""
-        meta = deployed.node.api.get(DAEMONSET)["metadata"]
-        return [meta.get(key) for key in ("uid", "generation", "labels", "annotations")]
-
-    before = metadata()
-    deployed.apply(manifest for manifest in helm(renderer, NAMESPACE) if not is_for_cleanup(manifest))
-    assert metadata() == before
 
 
 def test_limit_can_be_set_from_inside_the_container(deployed: Cluster, pods: Pods) -> None:

@@ -22,7 +22,14 @@ LIMITS = {"koordinator.sh/egress-bandwidth": "12M", "koordinator.sh/ingress-band
 EBPF = {"backends": ["ebpf"]}
 
 
-def chart(renderer, **values):
+def chart(renderer, config=(), **values):
+    """Render the chart with the mode and the policy of the overlays."""
+    node = {"mode": "enforce", "hostIngress": "off"}
+    values["config"] = {
+        "node": node,
+        "policy": {"enable": False, "batchPods": [], "namespaces": []},
+        **dict(config),
+    }
     return [manifest for manifest in helm(renderer, NAMESPACE, values) if not is_for_cleanup(manifest)]
 
 

@@ -80,11 +80,9 @@ def readme_commands(site, folder):
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     section = readme.partition("## Run it in Kubernetes")[2].partition("\n## ")[0]
     section = section.replace("registry.example.com", site.host).replace("NODE", site.node.name)
-    section = section.replace("netqos-values.yaml", str(folder / "netqos-values.yaml"))
     lines = re.findall(r"^    ([a-z.].+)", section.replace("\\\n", ""), re.MULTILINE)
     names = [
         "release",
-        "copy_values",
         "plugin",
         "install",
         "set_rate",
@@ -184,7 +182,7 @@ def queue_during_a_pull_s(site, image):
 def test_the_lines_queue_drains_while_containerd_pulls_an_image(site, tmp_path):
     node, run = site.node, site.run
     readme = readme_commands(site, tmp_path)
-    for command in (readme.release, readme.copy_values, readme.install):
+    for command in (readme.release, readme.install):
         run(command)
     run(readme.set_total.replace("TOTAL", f"{0.97 * LINE_BPS / M:g}M"))
     with registry_on_wire(node, tmp_path) as images:
@@ -208,7 +206,7 @@ def test_with_a_total_that_is_too_high_status_sends_the_user_on_to_measure(site,
     def wait_for_status(pattern):
         wait_until(lambda: re.search(pattern, one_line(run(status))), 90)
 
-    for command in (readme.release, readme.copy_values, readme.plugin, readme.install):
+    for command in (readme.release, readme.plugin, readme.install):
         run(command)
     start_shop(site)
     jobs = pods_of(site, "shop")
@@ -241,7 +239,7 @@ def test_the_readmes_commands_make_a_service_without_requests_fast_and_the_label
     readme = readme_commands(site, tmp_path)
     status = readme.status.strip()
     check = "kubectl netqos check"
-    for command in (readme.release, readme.copy_values, readme.plugin):
+    for command in (readme.release, readme.plugin):
         run(command)
     assert run("command -v kubectl-netqos").strip() == str(tmp_path / "bin" / "kubectl-netqos")
     written = sorted(path.suffix or path.name for path in (tmp_path / "dist").iterdir())
@@ -251,7 +249,6 @@ def test_the_readmes_commands_make_a_service_without_requests_fast_and_the_label
         return cluster.client.get("/v1/status")["directions"]["rx"]
 
     shop = start_shop(site)
-    assert (tmp_path / "netqos-values.yaml").read_text() == (ROOT / "daemonset/quickstart.yaml").read_text()
     jobs = pods_of(site, "shop")
     jobs.start_job("backup", 2, resources=BURSTABLE)
     backup = min(jobs.names)

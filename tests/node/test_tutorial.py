@@ -34,9 +34,8 @@ def follow(shell: Shell, page: str) -> None:
 @pytest.mark.timeout(900)
 @pytest.mark.usefixtures("image_archive", "renderer")
 def test_every_command_of_the_tutorial_prints_the_documented_output(shell: Shell, tmp_path: Path) -> None:
-    values = "tutorial-values.yaml"
     shell.run(f"export COLUMNS=80 HELM_CACHE_HOME={tmp_path / 'helm'}")
-    follow(shell, TUTORIAL.read_text(encoding="utf-8").replace(values, str(tmp_path / values)))
+    follow(shell, TUTORIAL.read_text(encoding="utf-8"))
 
 
 @pytest.mark.serial

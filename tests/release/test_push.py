@@ -90,7 +90,7 @@ def test_the_steps_for_docker_install_the_image_that_they_push(renderer, tmp_pat
         done = run("sh", "-ec", "\n".join([f"PATH={renderer}:$PATH", *steps]), cwd=tmp_path)
         assert done.returncode == 0, done.stderr
         address = f"oci://127.0.0.1:{port}/charts/netqos"
-        assert install.split() == readme_install(address)
+        assert install.split() == [*readme_install(address), "-f", "netqos-values.yaml"]
         values = f"--values={tmp_path}/netqos-values.yaml"
         specs = pod_specs(renderer, address, "--plain-http", values, architecture="amd64")
     (image,) = {spec["containers"][0]["image"] for spec in specs}

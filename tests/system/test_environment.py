@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import time
+from contextlib import closing
+from http.client import HTTPConnection
 
 import pytest
 
 from netqos.rig.daemon import Daemon, DaemonFailed
 from netqos.rig.node import Rig
-from testbed.waiting import DEADLINE_S
+from testbed.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.kernel("htb", "nft")
 
@@ -36,3 +38,31 @@ def test_invalid_variable_is_reported_and_prevents_startup() -> None:
         daemon = Daemon(rig, {"metrics": {"listen": "0.0.0.0:9469"}})
         with pytest.raises(DaemonFailed, match=r"(?s)with 5;.*NETQOS_METRICS_LISTEN"):
             daemon.start(env={"NETQOS_METRICS_LISTEN": "[]:9470"})
+
+
+@pytest.mark.parametrize(("is_local", "remote_status"), [("true", 403), ("false", 200)])
+def test_local_metrics_answer_only_the_node_and_the_probes_answer_everyone(is_local, remote_status):
+    def status(client, address, path):
+        with client.entered(), closing(HTTPConnection(address, 9469, timeout=DEADLINE_S)) as connection:
+            connection.request("GET", path)
+            return connection.getresponse().status
+
+    with Rig(pods=("web",)) as rig:
+        rig.node.run(["ip", "link", "set", "lo", "up"])
+        address = rig.node.address
+        daemon = Daemon(rig, {"metrics": {"listen": f"{address}:9469"}})
+        daemon.start(env={"NETQOS_METRICS_LOCAL": is_local})
+        wait_until(lambda: len(listening(rig)) == (2 if is_local == "true" else 1))
+        assert status(rig.node, address, "/metrics") == 200
+        for client in (rig.wire, rig.pod("web")):
+            assert [status(client, address, path) for path in ("/metrics", "/healthz")] == [
+                remote_status,
+                200,
+            ]
+        if is_local == "true":
+            assert status(rig.node, "127.0.0.1", "/metrics") == 200
+
+
+def test_a_misspelt_switch_for_local_metrics_prevents_startup():
+    with Rig(pods=()) as rig, pytest.raises(DaemonFailed, match=r"(?s)with 5;.*NETQOS_METRICS_LOCAL"):
+        Daemon(rig, {}).start(env={"NETQOS_METRICS_LOCAL": "ture"})

@@ -41,7 +41,6 @@ def main() -> None:
     if destination:
         print(
             f"helm install netqos oci://{destination.chart} -n netqos-system --create-namespace --wait",
-            "-f netqos-values.yaml",
             *destination.helm_flags,
         )
 

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from netqos.model.composed import PodView
 from netqos.model.health import Finding
 from netqos.model.ids import WORKLOAD_PREFIX
+from netqos.model.mode import MODE_LABEL
 from netqos.parsing.issues import REASONS
 
 CONTROLLER = "koordinator.sh/netqosd"
@@ -114,6 +115,23 @@ def finding_event(finding: Finding, unix_s: float, *, namespace: str = "", name:
         reason="".join(word.capitalize() for word in finding.code.split("-")),
         action="Reject",
         note=f"{finding.message} ({finding.hint})" if finding.hint else finding.message,
+        unix_s=unix_s,
+    )
+
+
+def stop_event(node: str, uid: str, unix_s: float, *, is_by_label: bool) -> KubeEvent:
+    """Build the Event of a node that has stopped enforcing. It warns unless the node's own label asked for that."""
+    cause = f"its label {MODE_LABEL}" if is_by_label else "node.mode in the configuration"
+    remedy = f"set the label {MODE_LABEL}=enforce" + ("" if is_by_label else ", or node.mode: enforce")
+    return KubeEvent(
+        namespace="",
+        object_name=node,
+        uid=uid,
+        digest=hashlib.sha256(f"{uid} stopped {unix_s}".encode()).hexdigest(),
+        kind="Normal" if is_by_label else "Warning",
+        reason="EnforcementStopped",
+        action="Observe",
+        note=f"the node no longer enforces levels or limits, because {cause} says observe (to enforce again, {remedy})",
         unix_s=unix_s,
     )
 

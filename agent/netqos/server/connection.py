@@ -17,6 +17,7 @@ import struct
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
+from ipaddress import ip_address
 
 import h11
 import structlog
@@ -79,6 +80,7 @@ class Connection:
         self._peer_uid = _peer_uid(writer)
         self._next_request_timeout_s = limits.head_s
         self._is_idle = False
+        self._is_local = _is_local(writer)
         self.peer = identify_peer(writer)
         self.is_busy = False
         """True while the handler runs or a stream is open; otherwise the connection waits for its client."""
@@ -155,6 +157,7 @@ class Connection:
             headers=headers,
             body=body,
             peer_uid=self._peer_uid,
+            is_local=self._is_local,
         )
 
     async def _read_body(self) -> bytes:
@@ -296,6 +299,14 @@ def identify_peer(writer: asyncio.StreamWriter) -> Peer:
     """Identify the client, so that its connections can be counted together."""
     address = writer.get_extra_info("peername")
     return str(address[0]) if isinstance(address, tuple) else _peer_uid(writer)
+
+
+def _is_local(writer: asyncio.StreamWriter) -> bool:
+    """Check whether the client is on this host, which connects to each of its own addresses from that address."""
+    client = writer.get_extra_info("peername")
+    if not isinstance(client, tuple):
+        return client is not None
+    return bool(client[0] == writer.get_extra_info("sockname")[0]) or ip_address(client[0]).is_loopback
 
 
 def _peer_uid(writer: asyncio.StreamWriter) -> int | None:

@@ -8,6 +8,7 @@ import json
 import os
 import socket
 from collections.abc import Callable, Mapping
+from ipaddress import ip_address
 
 from netqos.errors import NetqosError
 from netqos.host.clock import Clock
@@ -31,14 +32,25 @@ STALLED_S = 5.0
 """Time without a tick after which an active control loop counts as stalled."""
 
 LIMITS = Limits(connections=64)
+LOOPBACK = "127.0.0.1"
 
 Report = Callable[[Finding | None], None]
 
 
 async def serve_metrics(
-    listen: str, agent: Agent, recorder: Recorder, clock: Clock, *, report: Report, retry_s: float = RETRY_S
+    listen: str,
+    agent: Agent,
+    recorder: Recorder,
+    clock: Clock,
+    *,
+    report: Report,
+    is_local: bool = False,
+    retry_s: float = RETRY_S,
 ) -> None:
-    """Serve on `host:port` until cancelled. `report` gets a finding if binding fails, and None on success."""
+    """Serve on `host:port` until cancelled. `report` gets a finding if binding fails, and None on success.
+
+    With `is_local`, only clients on this host get /metrics, and they also find the port on the loopback address.
+    """
     log = get_logger("netqos.metrics").bind(listen=listen)
     last_logged = ""
     while True:
@@ -54,10 +66,27 @@ async def serve_metrics(
             continue
         report(None)
         log.info("metrics_served", address=listener.getsockname()[:2])
-        with listener:
-            await HttpServer("metrics", MetricsApi(agent, recorder, clock).router(), limits=LIMITS).serve(
-                listener
-            )
+        router = MetricsApi(agent, recorder, clock, is_local=is_local).router()
+        async with asyncio.TaskGroup() as servers:
+            if is_local:
+                servers.create_task(_serve_on_loopback(listener.getsockname()[:2], router))
+            with listener:
+                await HttpServer("metrics", router, limits=LIMITS).serve(listener)
+
+
+async def _serve_on_loopback(served: tuple[str, int], router: Router) -> None:
+    """Serve the port on 127.0.0.1 too, for `kubectl port-forward` and collectors on the node."""
+    host, port = served
+    if host == LOOPBACK or ip_address(host).is_unspecified:
+        return
+    listen = f"{LOOPBACK}:{port}"
+    try:
+        listener = await _listen(listen)
+    except OSError as problem:
+        get_logger("netqos.metrics").warning("metrics_not_served", listen=listen, problem=str(problem))
+        return
+    with listener:
+        await HttpServer("metrics", router, limits=LIMITS).serve(listener)
 
 
 async def _listen(listen: str) -> socket.socket:
@@ -89,8 +118,9 @@ def _listen_finding(listen: str, problem: OSError) -> Finding:
 class MetricsApi:
     """The handlers for scrapes and probes."""
 
-    def __init__(self, agent: Agent, recorder: Recorder, clock: Clock) -> None:
-        """Serve the state of `agent` and the counts in `recorder`."""
+    def __init__(self, agent: Agent, recorder: Recorder, clock: Clock, *, is_local: bool = False) -> None:
+        """Serve the state of `agent` and the counts in `recorder`; with `is_local`, only to clients on this host."""
+        self._is_local = is_local
         self._agent = agent
         self._recorder = recorder
         self._clock = clock
@@ -106,6 +136,9 @@ class MetricsApi:
         return router
 
     async def _metrics(self, request: Request, _params: Mapping[str, str]) -> Response:
+        if self._is_local and not request.is_local:
+            hint = "set the chart value metricsLocal: false, or add the kustomize component remote-metrics"
+            raise HttpError(403, "forbidden", "/metrics answers only clients on this node", hint=hint)
         try:
             async with asyncio.timeout(COUNTERS_TIMEOUT_S):
                 reading = await self._agent.counters(MAX_AGE_S, wait=False)

@@ -11,10 +11,12 @@ from pathlib import Path
 from netqos.errors import Rejected
 from netqos.kube.credentials import SERVICE_ACCOUNT, own_namespace
 from netqos.model.inputs import Toggle
+from netqos.model.texts import format_value
 from netqos.parsing.scalars import listen_address
 from netqos.settings.values import Settings
 
 METRICS_LISTEN = "NETQOS_METRICS_LISTEN"
+METRICS_LOCAL = "NETQOS_METRICS_LOCAL"
 KUBECONFIG_DEFAULT = "default: $KUBECONFIG, ~/.kube/config, or the pod's service account"
 
 _BRACKETED_V4 = re.compile(r"\[([0-9.]+)\]")
@@ -37,6 +39,18 @@ def metrics_listen(configured: str | None, environ: Mapping[str, str] = os.envir
             subject="environment",
             hint="correct or remove the variable; without it, metrics.listen applies",
         ) from None
+
+
+def metrics_are_local(environ: Mapping[str, str] = os.environ) -> bool:
+    """Check whether NETQOS_METRICS_LOCAL keeps /metrics to clients on the node. Raise `Rejected` if it is invalid."""
+    value = environ.get(METRICS_LOCAL, "").strip().lower()
+    if value not in {"", "true", "false"}:
+        raise Rejected(
+            f"the variable {METRICS_LOCAL}: {format_value(value)}; allowed: true or false",
+            subject="environment",
+            hint="correct or remove the variable; without it, /metrics answers every client",
+        )
+    return value == "true"
 
 
 def is_in_cluster(environ: Mapping[str, str] = os.environ, service_account: Path = SERVICE_ACCOUNT) -> bool:

@@ -32,7 +32,7 @@ CRD_MISSING = info(
     "nodeslo-kind-missing",
     "source nodeslo",
     "the NodeSLO CRD is not installed; using the policy in the configuration file",
-    hint="to use NodeSLOs, install Koordinator or run kubectl apply -k daemonset/crd",
+    hint="to use NodeSLOs, install Koordinator or run kubectl create -k daemonset/crd",
 )
 
 SLOS = "/apis/slo.koordinator.sh/v1alpha1/nodeslos"

@@ -23,7 +23,7 @@ app.kubernetes.io/part-of: netqos
 {{- /* The sorted label keys that policy.batchPods names, as a JSON list. */ -}}
 {{- define "netqos.batchLabels" -}}
 {{- $keys := list -}}
-{{- range ((.Values.config).policy).batchPods -}}
+{{- range (include "netqos.config" . | fromYaml).policy.batchPods -}}
   {{- $keys = concat $keys (keys (.matchLabels | default dict)) -}}
   {{- range .matchExpressions }}{{ $keys = append $keys .key }}{{ end -}}
 {{- end -}}
@@ -118,10 +118,17 @@ auto
 {{- define "netqos.configItems" -}}
 - key: netqos.yaml
   path: netqos.yaml
-{{- if .Values.config }}
+- key: defaults.yaml
+  path: conf.d/defaults.yaml
 - key: values.yaml
   path: conf.d/values.yaml
-{{- end }}
+{{- end -}}
+
+{{- /* "true" if /metrics answers only clients on the node. */ -}}
+{{- define "netqos.metricsLocal" -}}
+{{- $monitoring := .Values.monitoring | default dict -}}
+{{- if kindIs "bool" .Values.metricsLocal }}{{ .Values.metricsLocal }}
+{{- else }}{{ not (or $monitoring.podMonitor $monitoring.rules $monitoring.dashboard) }}{{ end -}}
 {{- end -}}
 
 {{- define "netqos.controllerLabels" -}}

@@ -1,3 +1,4 @@
+{{- include "netqos.checkMode" . -}}
 {{- include "netqos.checkLevels" . -}}
 {{- include "netqos.checkLoop" . -}}
 {{- include "netqos.checkEbpf" . -}}
@@ -9,6 +10,5 @@ metadata:
   labels: {{- include "netqos.labels" . | nindent 4 }}
 data:
   netqos.yaml: {{ .Files.Get "netqos.yaml" | quote }}
-  {{- with .Values.config }}
-  values.yaml: {{ toYaml . | quote }}
-  {{- end }}
+  defaults.yaml: {{ include "netqos.defaults" . | quote }}
+  values.yaml: {{ include "netqos.ownConfig" . | quote }}

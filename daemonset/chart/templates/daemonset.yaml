@@ -67,9 +67,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
-            # Listen on the pod's address only. The brackets are accepted for IPv4 and IPv6.
+            # Listen on the pod's address. The brackets are accepted for IPv4 and IPv6.
             - name: NETQOS_METRICS_LISTEN
-              value: "{{ if .Values.metricsLocal }}127.0.0.1{{ else }}[$(POD_IP)]{{ end }}:{{ .Values.metricsPort }}"
+              value: "[$(POD_IP)]:{{ .Values.metricsPort }}"
+            - name: NETQOS_METRICS_LOCAL
+              value: {{ include "netqos.metricsLocal" . | quote }}
             {{- if include "netqos.ebpf" . }}
             - name: NETQOS_EBPF_PIN_PATH
               value: /run/bpffs/netqos
@@ -107,9 +109,6 @@ spec:
             httpGet:
               path: /healthz
               port: metrics
-              {{- if .Values.metricsLocal }}
-              host: 127.0.0.1
-              {{- end }}
             periodSeconds: 1
             timeoutSeconds: 2
             failureThreshold: 60
@@ -117,9 +116,6 @@ spec:
             httpGet:
               path: /healthz
               port: metrics
-              {{- if .Values.metricsLocal }}
-              host: 127.0.0.1
-              {{- end }}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
@@ -127,9 +123,6 @@ spec:
             httpGet:
               path: /readyz
               port: metrics
-              {{- if .Values.metricsLocal }}
-              host: 127.0.0.1
-              {{- end }}
             periodSeconds: 5
             timeoutSeconds: 2
           resources: {{- toYaml .Values.resources | nindent 12 }}
@@ -176,13 +169,7 @@ spec:
         - name: config
           configMap:
             name: netqos
-            {{- if .Values.config }}
-            items:
-              - key: netqos.yaml
-                path: netqos.yaml
-              - key: values.yaml
-                path: conf.d/values.yaml
-            {{- end }}
+            items: {{- include "netqos.configItems" . | nindent 14 }}
         - name: net
           hostPath:
             path: /var/run/koordinator/net

@@ -3,7 +3,7 @@
 {{- $labels := merge (dict) ($monitoring.labels | default dict) (include "netqos.labels" . | fromYaml) }}
 {{- if $monitoring.podMonitor }}
 {{- if .Values.metricsLocal }}
-{{- fail "monitoring.podMonitor cannot scrape agents that listen on loopback only; set metricsLocal=false" }}
+{{- fail "monitoring.podMonitor cannot scrape agents that answer only clients on their node; remove metricsLocal=true, or set metricsLocal=false" }}
 {{- end }}
 {{- range .Files.Get "monitoring/podmonitors.yaml" | splitList "\n---\n" }}
 {{- $monitor := fromYaml . }}

@@ -1,4 +1,4 @@
-# For a cluster with Koordinator: installs into its namespace and leaves its NodeSLO CRD untouched.
+# For a cluster with Koordinator: installs into its namespace.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: koordinator-system

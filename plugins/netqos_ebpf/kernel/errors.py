@@ -56,7 +56,7 @@ class PinsUnreachable(Unsupported):
             f"netqos's programs are still attached and enforce their last limits, but {reason}",
             hint=hint
             or "restore the ebpf backend's capabilities and mount, and netqosd takes the programs over or removes "
-            "them. Helm: `helm upgrade netqos CHART -n NAMESPACE --reset-then-reuse-values --set ebpf=true`; "
+            "them. Helm: set `ebpf: true` in your values file, and apply it with helm upgrade; "
             "kustomize: remove the component no-ebpf or no-bpf; systemd: use the current unit. See docs/ebpf.md",
         )
 

@@ -9,7 +9,7 @@ from netqos.cluster.manifests.bundle import cluster_objects
 from netqos.cluster.manifests.installation import Installation
 from netqos.cluster.runtime.main import main
 from testbed.cluster.plane import NAMESPACE
-from testbed.manifests import RenderFailed, by_name, helm, kustomize, with_component
+from testbed.manifests import RenderFailed, by_name, helm, kustomize, with_component, without_chart_config
 from tests.cluster.manifests.printed import manifests
 from tools.manifests import COMPONENTS, HOOKS, UNINSTALL, generated_files
 
@@ -56,7 +56,8 @@ def test_a_component_adds_the_objects_of_its_chart_value(renderer, tmp_path, com
     plain = by_name(kustomize(renderer, "plain"))
     built = by_name(with_component(renderer, "plain", component, tmp_path))
     default, chart = (
-        by_name(helm(renderer, NAMESPACE, chart_values)) for chart_values in ({}, COMPONENTS[component])
+        by_name(without_chart_config(helm(renderer, NAMESPACE, chart_values)))
+        for chart_values in ({}, COMPONENTS[component])
     )
     added = {key: document for key, document in chart.items() if key not in default and key[1] not in HOOKS}
     assert added
@@ -98,7 +99,7 @@ def test_the_command_follows_its_flags_as_the_chart_follows_its_values(renderer,
 )
 def test_the_failure_policy_applies_to_the_webhooks_of_projects(renderer, mode, policy, expected):
     values = {"controller": {"enabled": True, "mode": mode, "failurePolicy": policy}}
-    rendered = by_name(helm(renderer, NAMESPACE, values))
+    rendered = by_name(helm(renderer, NAMESPACE, COMPONENTS["controller"] | values))
     for kind in ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"):
         hooks = rendered[kind, "netqos-controller"]["webhooks"]
         assert [hook["failurePolicy"] for hook in hooks if hook["name"].startswith("projects.")] == [expected]

@@ -324,7 +324,7 @@ def test_programs_left_by_a_rollback_are_reported_and_removed_once_the_rights_ar
         daemon.start()
         (finding,) = backend(daemon)["findings"]
         assert finding["code"] == "ebpf-pins-unreachable"
-        assert "--set ebpf=true" in finding["hint"]
+        assert "ebpf: true" in finding["hint"]
         wait_until(lambda: daemon.client.get("/v1/status")["ready"])
         assert re.search(
             "^backends .*ebpf", rig.node.run(netqosctl(daemon, ["status"]), check=False).stdout, re.MULTILINE

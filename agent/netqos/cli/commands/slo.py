@@ -89,7 +89,7 @@ def _read_cluster(connection: Connection, selector: str) -> tuple[Sequence[str],
     except RequestFailed as problem:
         failure = problem.failure
         if failure.code == 404:
-            hint = "install Koordinator, or only the CRD: kubectl apply -k daemonset/crd"
+            hint = "install Koordinator, or only the CRD: kubectl create -k daemonset/crd"
             raise Problem("the NodeSLO CRD is not installed", hint=hint) from None
         hint = "nothing was written"
         raise Problem(f"the request to the API server failed: {failure.detail}", hint=hint) from None

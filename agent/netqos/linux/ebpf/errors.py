@@ -17,13 +17,13 @@ class MissingCapabilities(Unsupported):
     def __init__(self, missing: tuple[str, ...]) -> None:
         if missing:
             message = f"cannot use BPF programs without {', '.join(missing)}"
-            hint = "grant CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON (Helm: --set bpf=true,ebpf=true)"
+            hint = "grant CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON (the chart values bpf: true and ebpf: true)"
         else:
             message = "the kernel denies bpf(2) although the process has the capabilities"
             hint = (
                 "run outside a user namespace; allow bpf in the seccomp profile, which the default of CRI-O up to 1.30 "
-                "does not (Helm: --set seccompProfile.type=Unconfined); and before Linux 5.11 raise RLIMIT_MEMLOCK "
-                "(Helm: --set memlock=true; systemd: LimitMEMLOCK=infinity)"
+                "does not (Helm: seccompProfile: {type: Unconfined}); and before Linux 5.11 raise RLIMIT_MEMLOCK "
+                "(Helm: memlock: true; systemd: LimitMEMLOCK=infinity)"
             )
         super().__init__(message, hint=hint)
         self.missing = missing

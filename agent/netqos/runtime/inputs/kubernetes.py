@@ -15,7 +15,7 @@ from pathlib import Path
 
 from netqos.host.clock import Clock
 from netqos.kube.client import Connection
-from netqos.kube.events import KubeEvent
+from netqos.kube.events import KubeEvent, stop_event
 from netqos.kube.nodes import query_similar_names
 from netqos.kube.reflector import ReflectorTiming
 from netqos.kube.responses import read_object
@@ -24,6 +24,7 @@ from netqos.model.health import Finding, error, warning
 from netqos.model.inputs import Freshness, SourceState, Toggle
 from netqos.model.mode import ModeLabel
 from netqos.runtime.inputs.host_facts import HostFacts
+from netqos.runtime.inputs.mode_switch import LABEL, ModeSwitch
 from netqos.runtime.reconciler import Inputs
 from netqos.runtime.startup.wiring import Components
 from netqos.settings.values import Settings
@@ -218,6 +219,12 @@ class KubeSources:
         if self._publishes and composition.desired.complete and now_s >= self._publish_at_s:
             self._publish_at_s = now_s + STATUS_INTERVAL_S
             self._reporter.annotate(status_text(view, composition))
+
+    def report_stop(self, mode: ModeSwitch) -> None:
+        """Queue the Event of a node that has stopped enforcing, as soon as the Node is known. Does not block."""
+        if mode.has_unreported_stop and (uid := self._feeds.node_uid()):
+            mode.has_unreported_stop = False
+            self.send_event(stop_event(self._node, uid, self._clock.wall(), is_by_label=mode.source == LABEL))
 
     def send_event(self, event: KubeEvent) -> None:
         """Queue an Event. Does not block."""

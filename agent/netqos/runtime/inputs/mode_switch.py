@@ -29,6 +29,9 @@ class ModeSwitch:
         self._label: str | None = None
         self.mode, self.source = (Mode.ENFORCE, KEPT) if has_older_state else _parse(state.load(DOCUMENT))
         self._committed: tuple[Mode, str] | None = None
+        self._was_enforcing = self.is_enforcing
+        self.has_unreported_stop = False
+        """Whether the node has gone from enforcing to observing, also across a restart, and has no Event yet."""
 
     @property
     def is_enforcing(self) -> bool:
@@ -63,6 +66,8 @@ class ModeSwitch:
         """Save and log a new choice. Call this before acting on it, so that a crash cannot undo a switch."""
         if self._committed != (self.mode, self.source):
             self._committed = self.mode, self.source
+            self.has_unreported_stop = self.is_observing and (self._was_enforcing or self.has_unreported_stop)
+            self._was_enforcing = self.is_enforcing
             self.save()
             if self.source != UNKNOWN:
                 get_logger("netqos.daemon").info("mode-chosen", mode=self.mode.value, source=self.source)

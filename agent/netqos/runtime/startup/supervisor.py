@@ -42,7 +42,12 @@ from netqos.server.metrics import describe_stall, serve_metrics
 from netqos.server.socket import UnixListener, serve_status
 from netqos.sources.base import POLL_INTERVAL_S, Snapshot, Wake
 from netqos.sources.config import ConfigSource
-from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_kubernetes_auto
+from netqos.sources.environment import (
+    is_in_cluster,
+    metrics_are_local,
+    metrics_listen,
+    resolve_kubernetes_auto,
+)
 from netqos.sources.last_good import Configuration
 from netqos.status.enforcement import Enforcement
 from netqos.status.rates.means import RateLog
@@ -199,7 +204,14 @@ class Supervisor:
         listen = metrics_listen(settings.metrics_listen)
         if listen is not None:
             tasks.create_task(
-                serve_metrics(listen, self._agent, parts.recorder, clock, report=self._report_metrics),
+                serve_metrics(
+                    listen,
+                    self._agent,
+                    parts.recorder,
+                    clock,
+                    report=self._report_metrics,
+                    is_local=metrics_are_local(),
+                ),
                 name="metrics",
             )
         if self._notifier.watchdog_s is not None:
@@ -300,6 +312,7 @@ class Supervisor:
         self._transitions.observe_sources(self._sources(), now_s)
         if self._kube is not None and self._parts.reconciler.composition is not None:
             self._kube.report(self._parts.reconciler.composition, enforcement.view)
+            self._kube.report_stop(self._parts.reconciler.mode)
         if self._activity != self._parts.reconciler.mode.activity:
             self._activity = self._parts.reconciler.mode.activity
             self._notifier.ready(self._activity)

@@ -24,7 +24,12 @@ from netqos.settings.loader import parse_documents
 from netqos.settings.locations import levels_path
 from netqos.settings.namespace_notices import unlimited_levels
 from netqos.settings.values import AUTO_BACKEND, Settings
-from netqos.sources.environment import is_in_cluster, metrics_listen, resolve_kubernetes_auto
+from netqos.sources.environment import (
+    is_in_cluster,
+    metrics_are_local,
+    metrics_listen,
+    resolve_kubernetes_auto,
+)
 
 
 def validate_settings(settings: Settings) -> Iterator[Issue]:
@@ -38,6 +43,7 @@ def validate_environment(settings: Settings) -> Iterator[Issue]:
     """Yield an issue for an invalid environment variable that overrides a configuration key."""
     try:
         metrics_listen(settings.metrics_listen)
+        metrics_are_local()
     except Rejected as problem:
         path = ("metrics", "listen")
         yield Issue(code=Code.POLICY, path=path, message=problem.message, hint=problem.hint)

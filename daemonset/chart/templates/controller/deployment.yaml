@@ -1,7 +1,7 @@
 {{- if (.Values.controller).enabled }}
 {{- $controller := .Values.controller }}
 {{- if not (and $controller.replicas $controller.mode $controller.hub $controller.expander $controller.networkPolicy) }}
-{{- fail "the defaults of `controller` are missing; upgrade with --reset-then-reuse-values instead of --reuse-values" }}
+{{- fail "the defaults of `controller` are missing; upgrade with --reset-values and your values file instead of --reuse-values" }}
 {{- end }}
 {{- if semverCompare "<1.30.0-0" .Capabilities.KubeVersion.Version }}
 {{- fail (printf "controller.enabled needs Kubernetes 1.30 or later, not %s" .Capabilities.KubeVersion.Version) }}

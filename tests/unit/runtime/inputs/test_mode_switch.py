@@ -28,6 +28,12 @@ def start(folder, configured, label):
     return switch
 
 
+def test_only_a_change_from_enforcing_to_observing_is_reported_also_across_a_restart(tmp_path):
+    modes = (OBSERVE, OBSERVE, ENFORCE, ENFORCE, OBSERVE, OBSERVE)
+    stops = [start(tmp_path, mode, ModeLabel()).has_unreported_stop for mode in modes]
+    assert stops == [False, False, False, False, True, False]
+
+
 def objects(host):
     return {name: dict(kernel.things) for name, kernel in host.kernels.items() if kernel.things}
 
