@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 
 from netqos.cli.doctor.check import Check, Host, fail, from_findings, ok, unknown, warn
