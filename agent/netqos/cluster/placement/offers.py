@@ -38,13 +38,12 @@ _AWAITING_REPORT = (
     f"or until the node is {REPORT_WAIT_S / 60:g} minutes old"
 )
 
-_UNINITIALIZED_TAINT = "node.cloudprovider.kubernetes.io/uninitialized"
-"""The cloud controller lifts this taint when it adds the labels that select a node's pool, policy and domains."""
-
-_AWAITING_CLOUD = (
-    "the node takes no pod that requests bandwidth until the cloud controller has initialized it "
-    f"and lifted the taint {_UNINITIALIZED_TAINT}"
-)
+_UNLABELLED_TAINTS = {
+    "node.cloudprovider.kubernetes.io/uninitialized": "the cloud controller",
+    "karpenter.sh/unregistered": "Karpenter",
+    "node.cluster.x-k8s.io/uninitialized": "Cluster API",
+}
+"""Each of these programs lifts its taint when it adds the labels that select a node's pool, policy and domains."""
 
 _PERIOD_S = 300.0
 _RETRY_S = 2.0
@@ -95,8 +94,12 @@ class Offers:
         settled = []
         is_awaiting = False
         for node in self._view.nodes.values():
-            if self._awaits_cloud(node):
-                self._context.events.emit(node.ref, "AwaitingReport", _AWAITING_CLOUD)
+            if taint := self._unlabelled_taint(node):
+                message = (
+                    f"the node takes no pod that requests bandwidth until {_UNLABELLED_TAINTS[taint]} has "
+                    f"initialized it and lifted the taint {taint}"
+                )
+                self._context.events.emit(node.ref, "AwaitingReport", message)
                 is_awaiting |= _is_new(node)
             elif self.awaits_report(node):
                 self._context.events.emit(node.ref, "AwaitingReport", _AWAITING_REPORT)
@@ -139,12 +142,14 @@ class Offers:
             and not all(self._view.stated_bps(node)[direction] for direction in Direction)
         )
 
-    def _awaits_cloud(self, node: Node) -> bool:
-        return self._is_placing() and any(taint.key == _UNINITIALIZED_TAINT for taint in node.taints)
+    def _unlabelled_taint(self, node: Node) -> str | None:
+        """Return the key of a taint which says that the node's labels are still missing."""
+        keys = (taint.key for taint in node.taints if taint.key in _UNLABELLED_TAINTS)
+        return next(keys, None) if self._is_placing() else None
 
     def _is_starting(self, node: Node) -> bool:
         """Return whether a node offers nothing, because its total is not known yet."""
-        return self._awaits_cloud(node) or self.awaits_report(node)
+        return self._unlabelled_taint(node) is not None or self.awaits_report(node)
 
     def _needs_startup_taint(self, node: Node) -> bool:
         """Keep the taint only on a new node, because it may be what keeps the cloud controller itself from starting."""

@@ -231,6 +231,26 @@ def test_the_startup_taint_does_not_keep_the_cloud_controller_off_for_ever(age_s
     assert offers.report_nodes() != loses_taint, "no change announces the end of the five minutes"
 
 
+@pytest.mark.parametrize(
+    "key",
+    [
+        "node.cloudprovider.kubernetes.io/uninitialized",
+        "karpenter.sh/unregistered",
+        "node.cluster.x-k8s.io/uninitialized",
+    ],
+)
+def test_a_node_offers_nothing_while_a_taint_says_that_labels_are_missing(key, monkeypatch):
+    context = context_in(Mode.STRICT)
+    view = context.view
+    events = record_events(context, monkeypatch)
+    offers = Offers(context, ExitStack())
+    node = with_fields(view, put_node(view, "a", 500), taints=(Taint(key=key, effect="NoSchedule"),))
+    assert offers.desired(node).tx == 0
+    offers.report_nodes()
+    assert [reason for reason, _ in events] == ["AwaitingReport"]
+    assert offers.desired(with_fields(view, node, taints=())).tx == 500
+
+
 @pytest.mark.parametrize(("age_s", "reason"), [(200, "AwaitingReport"), (301, "CapacityUnknown")])
 def test_a_new_node_says_why_it_takes_no_claims(age_s, reason, monkeypatch):
     context = context_in(Mode.STRICT, publish_load=True)
