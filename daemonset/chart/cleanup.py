@@ -34,6 +34,12 @@ TIMEOUT_S = float(os.environ.get("TIMEOUT_SECONDS", "300"))
 INTERVAL_S = float(os.environ.get("INTERVAL_SECONDS", "2"))
 JOIN_INTERVAL_S = 5 * INTERVAL_S
 ATTEMPTS = 5
+"""How often a request is tried even if the API server refuses it, or the time is up."""
+
+END_S = time.monotonic() + TIMEOUT_S
+REVERT_END_S = END_S + 90
+"""The revert has time of its own. The Job's deadline is 120 s after the timeout."""
+
 PAGE_SIZE = 250
 
 NAMESPACE = os.environ["NAMESPACE"]
@@ -99,7 +105,6 @@ class Nodes(NamedTuple):
 def main(*, only_check: bool) -> int:
     """Return 0 once every node is clean or skipped, and otherwise 1. SIGTERM also exits with 1."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    end_s = time.monotonic() + TIMEOUT_S
     try:
         nodes = wait_for_joining_nodes()
         daemonset = with_retries(lambda: call("GET"))
@@ -119,7 +124,7 @@ def main(*, only_check: bool) -> int:
     is_done = False
     try:
         with_retries(lambda: call("PATCH", body=cleanup_patch(daemonset)))
-        is_done = wait_until_clean(nodes, end_s)
+        is_done = wait_until_clean(nodes)
     except OSError as error:
         warn(f"the DaemonSet could not be patched ({error}); netqos stays installed.")
         warn("run helm uninstall again")
@@ -146,13 +151,13 @@ def wait_for_joining_nodes() -> Nodes:
         time.sleep(JOIN_INTERVAL_S)
 
 
-def wait_until_clean(nodes: Nodes, end_s: float) -> bool:
+def wait_until_clean(nodes: Nodes) -> bool:
     """Wait until every node is clean or skipped; return False on a timeout."""
     print("netqos: waiting until every node is clean", flush=True)
     is_late = False
     while not is_late:
         time.sleep(INTERVAL_S)
-        is_late = time.monotonic() > end_s
+        is_late = time.monotonic() > END_S
         try:
             daemonset = with_retries(lambda: call("GET"))
             # The lists are large in a large cluster, so read them only for a verdict.
@@ -175,7 +180,7 @@ def revert() -> None:
     """Revert the cleanup patch, keeping any later update, so that the nodes are shaped again."""
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     try:
-        with_retries(lambda: call("PATCH", body=revert_patch(call("GET"))))
+        with_retries(lambda: call("PATCH", body=revert_patch(call("GET"))), end_s=REVERT_END_S)
     except OSError as error:
         warn(f"the DaemonSet could not be restored ({error}), so the agents pause for up to {PAUSE_S} s")
         warn("run helm uninstall again")
@@ -408,14 +413,28 @@ def revert_patch(daemonset: Document) -> Document:
     }
 
 
-def with_retries(request: Callable[[], Result]) -> Result:
-    """Repeat a request that fails, because a new pod's network may not work yet, or the API server may restart."""
-    for _ in range(ATTEMPTS - 1):
+def with_retries(request: Callable[[], Result], *, end_s: float = END_S) -> Result:
+    """Repeat a failing request until `end_s`. A new pod's network may not work yet, or the API server may restart."""
+    failures = 0
+    refusals = 0
+    while True:
         try:
             return request()
-        except OSError:
-            time.sleep(INTERVAL_S)
-    return request()
+        except OSError as error:
+            failures += 1
+            refusals += is_refusal(error)
+            if refusals >= ATTEMPTS or (failures >= ATTEMPTS and time.monotonic() > end_s):
+                raise
+        time.sleep(INTERVAL_S)
+
+
+def is_refusal(error: OSError) -> bool:
+    """Return whether the API server gave an answer that waiting hardly changes, such as 403 or 404."""
+    return (
+        isinstance(error, urllib.error.HTTPError)
+        and error.code < HTTPStatus.INTERNAL_SERVER_ERROR
+        and error.code not in {HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS}
+    )
 
 
 def items(path: str, **selectors: str) -> Iterator[Document]:

@@ -157,12 +157,25 @@ def test_a_reply_that_is_cut_short_is_retried(installed: Installed, proxy, step,
     assert "3 of 3 nodes are clean" in out
 
 
-def test_a_patch_whose_replies_stay_cut_is_reverted_with_a_hint(installed: Installed, proxy) -> None:
-    proxy.answer(CutBody(reset=False), method="PATCH", times=6)
+@pytest.mark.parametrize("method", ["GET", "PATCH"])
+def test_the_hook_outlasts_a_restart_of_the_api_server(installed: Installed, proxy, method) -> None:
+    proxy.answer(CutBody(), method=method, times=20)
     hook = installed.start(timeout_s=DEADLINE_S)
+    patched = installed.wait_for_patch(1)["metadata"]["generation"]
+    installed.run_cleanup(*installed.nodes)
+    installed.report(generation=patched, updated=3)
+    _, err = hook.communicate(timeout=DEADLINE_S)
+    assert (hook.returncode, err) == (0, "")
+
+
+def test_a_patch_whose_replies_stay_cut_is_reverted_with_a_hint(installed: Installed, proxy) -> None:
+    # The hook has no time left for the patch, but the revert has time of its own.
+    proxy.answer(CutBody(reset=False), method="PATCH", times=20)
+    hook = installed.start(timeout_s=0)
     _, err = hook.communicate(timeout=DEADLINE_S)
     assert (hook.returncode, "Traceback" in err) == (1, False)
     assert "run helm uninstall again" in err
+    assert "the DaemonSet is restored" in err
     assert "initContainers" not in installed.daemonset()["spec"]["template"]["spec"]
 
 
@@ -350,7 +363,7 @@ def test_unreachable_api_server_prints_a_hint(installed: Installed) -> None:
     with socket.socket() as not_listening:
         not_listening.bind(("127.0.0.1", 0))
         installed.env["KUBERNETES_SERVICE_PORT"] = str(not_listening.getsockname()[1])
-        hook = installed.start(timeout_s=DEADLINE_S)
+        hook = installed.start(timeout_s=1)
         _, err = hook.communicate(timeout=DEADLINE_S)
     problem, hint = err.splitlines()
     assert (hook.returncode, "refused" in problem, "helm uninstall again" in hint) == (1, True, True)

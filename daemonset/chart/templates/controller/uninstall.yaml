@@ -12,7 +12,8 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
-  backoffLimit: 1
+  # These retries fill the deadline, in case the API server restarts. Every step can be repeated.
+  backoffLimit: 5
   ttlSecondsAfterFinished: 3600
   activeDeadlineSeconds: 280
   template:
