@@ -90,3 +90,23 @@ def test_a_projects_default_level_is_not_written_where_it_is_forbidden(own_contr
     (report,) = reports()
     assert (report["type"], report["reason"]) == ("Warning", "DefaultLevelNotAllowed")
     assert forbidding in report["message"]
+
+
+@pytest.mark.timeout(240)
+def test_a_grant_of_l0_is_reported_where_the_namespace_forbids_it(own_controllers, objects, tmp_path):
+    project = objects.unique("team")
+    objects.project(project, levels=["l0", "l1"])
+    allowing = objects.namespace(project)
+    forbidding = objects.namespace(project)
+    config = tmp_path / "netqos.yaml"
+    config.write_text(json.dumps({"policy": {"namespaces": [{"match": [allowing], "levels": ["l0", "l1"]}]}}))
+    own_controllers.start(f"--config={config}", replicas=1)
+
+    def reports():
+        selector = f"involvedObject.kind=NetworkProject,involvedObject.name={project}"
+        return objects.api.get("/api/v1/namespaces/default/events", fieldSelector=selector)["items"]
+
+    wait_until(reports, 40)
+    (report,) = reports()
+    assert (report["type"], report["reason"]) == ("Warning", "GrantedLevelNotAllowed")
+    assert f"namespace {forbidding};" in report["message"]

@@ -1,7 +1,8 @@
-"""The leader's loop that reports where `policy.namespaces` and a project disagree about the default level.
+"""The leader's loop that reports where `policy.namespaces` and a project disagree about levels.
 
-A project gets an Event if a namespace forbids its default level. A namespace gets one if its `defaultLevel` would get
-pods refused. For that the loop submits a pod that chooses nothing to the code that admission uses.
+A project gets an Event if a namespace forbids its default level, or the L0 that it grants. A namespace gets one if its
+`defaultLevel` would get pods refused. For that the loop submits a pod that chooses nothing to the code that admission
+uses.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ async def run(context: Context) -> None:
                     continue
                 for namespace in filter(None, map(view.namespaces.get, namespaces)):
                     _report_forbidden_default(context, namespace.name, project)
+                    _report_forbidden_l0(context, namespace.name, project)
                     for reason, message in _problems(context, namespace.name, project):
                         context.events.emit(namespace.ref, reason, message, is_warning=True)
             await trigger.wait(max_s=_PERIOD_S, min_s=_GAP_S)
@@ -53,6 +55,19 @@ def _report_forbidden_default(context: Context, namespace: str, project: Project
             "(change the default, or allow the level in policy.namespaces)"
         )
         context.events.emit(project.ref, "DefaultLevelNotAllowed", message, is_warning=True)
+
+
+def _report_forbidden_l0(context: Context, namespace: str, project: Project) -> None:
+    """Report only L0, because a project grants L1 and L2 by default, also beside a namespace for one of them."""
+    if project.spec is None or Level.L0 not in project.spec.grants.levels:
+        return
+    refusal = permissions_in(context.settings, namespace).refuse_level(Level.L0)
+    if refusal:
+        message = (
+            f"spec.grants.levels has l0, but pods do not get it, because {refusal} "
+            "(add l0 to the levels of that namespace's entry in policy.namespaces, or remove the grant)"
+        )
+        context.events.emit(project.ref, "GrantedLevelNotAllowed", message, is_warning=True)
 
 
 def _problems(context: Context, namespace: str, project: Project) -> Iterator[tuple[str, str]]:
