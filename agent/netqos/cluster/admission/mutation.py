@@ -7,6 +7,7 @@ after another webhook has changed the pod.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from netqos.cluster.model.claims import Claim, claim_of, to_mbps
 from netqos.cluster.model.documents import Json, dig, mapping, sequence
@@ -83,9 +84,16 @@ def defaults_for_update(defaults: Defaults, *, stored: Claim, updated: Claim) ->
     """
     begins_to_match = stored.unmatched_level is None and updated.unmatched_level is not None
     if not stored.is_batch_exempt and not begins_to_match:
-        defaults = defaults.granting(l2=True)
-    never_set = {field: None for field, value in stored.lacking(defaults) if value is not None}
-    return defaults.model_copy(update={**never_set, "tolerations": ()})
+        defaults = replace(defaults, grants_l2=True)
+    never_set = stored.lacking(defaults)
+    return replace(
+        defaults,
+        level=defaults.level if never_set.level is None else None,
+        egress=defaults.egress if never_set.egress is None else None,
+        ingress=defaults.ingress if never_set.ingress is None else None,
+        group=defaults.group if never_set.group is None else None,
+        tolerations=(),
+    )
 
 
 def with_requests(pod: Json, claim: Claim | None) -> Json:

@@ -45,7 +45,8 @@ class Claim:
     among the namespace's `allowed_levels`.
 
     `unmatched_level` is set if `policy.batchPods` chose L2, and is the level that the pod would have without the match.
-    `has_class_level` then refers to that level. `is_batch_exempt` is set if an annotation keeps the selectors away.
+    `has_class_level` then refers to that level, and `batch_selector` is the text of the selector.
+    `is_batch_exempt` is set if an annotation keeps the selectors away.
     With `has_own_level`, the pod got the level that it names, whereas `sets_level` also holds for a refused one.
     """
 
@@ -63,6 +64,7 @@ class Claim:
     host_network: bool = False
     allowed_levels: frozenset[Level] = frozenset(Level)
     unmatched_level: Level | None = None
+    batch_selector: str = field(default="", compare=False)
     is_batch_exempt: bool = False
     has_own_level: bool = field(default=False, compare=False)
 
@@ -100,13 +102,20 @@ class Claim:
         A match in `policy.batchPods` wins over a higher default level.
         """
         is_outranked = self.unmatched_level is not None and defaults.level is not Level.L2
-        is_skipped = {
-            "level": self.sets_level or is_outranked or defaults.level not in self.allowed_levels,
-            "egress": self.sets_limit.tx,
-            "ingress": self.sets_limit.rx,
-            "group": self.group,
-        }
-        return defaults.model_copy(update={name: None for name, value in is_skipped.items() if value})
+        keeps_level = self.sets_level or is_outranked or defaults.level not in self.allowed_levels
+        return replace(
+            defaults,
+            level=None if keeps_level else defaults.level,
+            egress=None if self.sets_limit.tx else defaults.egress,
+            ingress=None if self.sets_limit.rx else defaults.ingress,
+            group=None if self.group else defaults.group,
+        )
+
+    def without_match(self) -> Claim:
+        """Return the claim that the pod would have if it matched no selector of `policy.batchPods`."""
+        if self.unmatched_level is None:
+            return self
+        return replace(self, level=self.unmatched_level, unmatched_level=None, batch_selector="")
 
     def with_class_level(self, level: Level) -> Claim:
         """Return the claim of a pod that `has_class_level`, after a change of its Kubernetes QoS class."""
@@ -121,8 +130,7 @@ class Claim:
         if defaults is None:
             return self
         if self.unmatched_level is not None and not defaults.grants_l2:
-            exempt = replace(self, level=self.unmatched_level, unmatched_level=None, is_batch_exempt=True)
-            return exempt.with_defaults(defaults)
+            return replace(self.without_match(), is_batch_exempt=True).with_defaults(defaults)
         added = self.lacking(defaults)
         limits = PerDirection(tx=added.egress or self.limit_bps.tx, rx=added.ingress or self.limit_bps.rx)
         return replace(
@@ -205,6 +213,7 @@ def _claim(inputs: _Inputs) -> Claim:
             lambda limit: limit.applied.source.removeprefix("annotation ") in CNI_ANNOTATIONS
         ),
         unmatched_level=unmatched.level if is_batch else None,
+        batch_selector=pod.batch_selector if is_batch else "",
         is_batch_exempt=is_exempt(facts),
         has_own_level=pod.level.source.endswith((NET_QOS_CLASS, QOS_CLASS)),
         has_class_level=unmatched.source == KUBERNETES_CLASS,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Annotated, Any, ClassVar, Generic, Literal, Self, TypeVar
+from typing import Annotated, Any, Generic, Literal, Self, TypeVar
 
 from pydantic import (
     ConfigDict,
@@ -12,8 +12,6 @@ from pydantic import (
     StrictBool,
     StrictInt,
     ValidationError,
-    ValidationInfo,
-    field_validator,
     model_validator,
 )
 
@@ -68,11 +66,8 @@ class Grants(Section):
     groups: tuple[str, ...] = ()
 
 
-class Defaults(Section):
-    """The values for pods that set none. Limits are bits per second; None means no default."""
-
-    grants_l2: ClassVar[bool] = True
-    """Whether the project grants L2. If not, the webhook exempts its pods from `policy.batchPods`."""
+class DefaultsSection(Section):
+    """The `spec.defaults` of a NetworkProject, as its owner writes it."""
 
     level: LevelName | None = None
     egress: Bandwidth | None = None
@@ -80,28 +75,30 @@ class Defaults(Section):
     group: str | None = None
     tolerations: tuple[str, ...] = ()
 
-    def granting(self, *, l2: bool) -> Defaults:
-        """Return the same values for a project that grants L2, or does not."""
-        kind = Defaults if l2 else _DefaultsWithoutL2
-        return kind.model_construct(self.model_fields_set, **dict(self))
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Defaults:
+    """The values for a project's pods that set none. Limits are bits per second; None means no default."""
 
-class _DefaultsWithoutL2(Defaults):
-    """This is a class instead of a field, because a field would be a key that a project can set."""
-
-    grants_l2: ClassVar[bool] = False
+    level: Level | None = None
+    egress: int | None = None
+    ingress: int | None = None
+    group: str | None = None
+    tolerations: tuple[str, ...] = ()
+    grants_l2: bool = True
+    """Whether the project grants L2. If not, the webhook exempts its pods from `policy.batchPods`."""
 
 
 class ProjectSpec(Section):
     """A NetworkProject's spec."""
 
     grants: Grants
-    defaults: Defaults = Field(default=Defaults(), validate_default=True)
+    defaults_section: DefaultsSection = Field(default=DefaultsSection(), alias="defaults")
 
-    @field_validator("defaults")
-    @classmethod
-    def _follow_grants(cls, defaults: Defaults, info: ValidationInfo) -> Defaults:
-        return defaults.granting(l2=Level.L2 in info.data.get("grants", Grants()).levels)
+    @property
+    def defaults(self) -> Defaults:
+        """Everything that the webhook adds to the project's pods."""
+        return Defaults(**dict(self.defaults_section), grants_l2=Level.L2 in self.grants.levels)
 
 
 class QuotaSpec(Section):

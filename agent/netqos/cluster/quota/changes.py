@@ -106,7 +106,7 @@ def gains_charge(context: Context, write: Write, quotas: ProjectQuotas) -> bool:
 def measure_defaults(context: Context, old: Defaults, quotas: ProjectQuotas) -> Change:
     """Charge a project for new defaults, which change the claim of every template that relies on them."""
     # A changed grant of L2 moves batch pods between levels, but a change of grants is never refused.
-    old = old.granting(l2=quotas.defaults.grants_l2)
+    old = replace(old, grants_l2=quotas.defaults.grants_l2)
     base: Charge = Counter()
     charge: Charge = Counter()
     for namespace in members(context).get(quotas.project, ()) if old != quotas.defaults else ():

@@ -9,12 +9,13 @@ import pytest
 from netqos.cluster.admission.mutation import SPREAD_TERM, with_defaults, with_requests, with_spreading
 from netqos.cluster.admission.pods import Membership, Scope, judge_pod, judge_template
 from netqos.cluster.model.claims import claim_of
-from netqos.cluster.model.kinds import Defaults, ProjectSpec
+from netqos.cluster.model.kinds import ProjectSpec
 from netqos.model.inputs import NamespaceRule
 from netqos.model.levels import Level
 from netqos.settings.values import Settings
 from testbed.cluster.objects import pod
 from tests.cluster.admission.calls import CLASS, EGRESS, EGRESS_MBPS, LEVEL, PROTECTED, rule, toleration
+from tests.unit.cluster.model.projects import parse_defaults
 
 SETTINGS = Settings(namespaces=(NamespaceRule(match=("*",), levels=frozenset(Level)),))
 BURSTABLE = [{"name": "main", "resources": {"requests": {"cpu": "1"}}}]
@@ -91,7 +92,7 @@ def test_doubtful_values_pass(annotations, warnings):
 
 
 def mutate(body):
-    defaults = Defaults.model_validate({"level": "l2", "egress": "123456789", "tolerations": ["*"]})
+    defaults = parse_defaults({"level": "l2", "egress": "123456789", "tolerations": ["*"]})
     body = with_defaults(body, defaults, "shop", SETTINGS)
     return with_spreading(with_requests(body, claim_of(body, "shop", SETTINGS)), is_scheduled=True)
 

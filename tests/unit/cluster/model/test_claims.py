@@ -7,16 +7,16 @@ import json
 import pytest
 
 from netqos.cluster.model.claims import claim_of, resolve, to_mbps
-from netqos.cluster.model.kinds import Defaults
 from netqos.model.inputs import NamespaceRule
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.settings.loader import parse_documents
 from netqos.settings.values import Settings
+from tests.unit.cluster.model.projects import parse_defaults
 
 EGRESS, NETWORK_QOS = "koordinator.sh/egress-bandwidth", "koordinator.sh/networkQOS"
 LEVEL, CLASS = "koordinator.sh/net-qos-class", "koordinator.sh/qosClass"
 SETTINGS = Settings(namespaces=(NamespaceRule(match=("shop",), levels=frozenset(Level)),))
-DEFAULTS = Defaults.model_validate({"level": "l1", "egress": "50M", "ingress": "60M", "group": "search"})
+DEFAULTS = parse_defaults({"level": "l1", "egress": "50M", "ingress": "60M", "group": "search"})
 
 
 def claim(annotations=None, labels=None, settings=SETTINGS, **spec):
@@ -71,7 +71,7 @@ def test_minimums_count_as_far_as_the_agent_enforces_them(allowed_in, limit, def
         settings=parse_documents([("netqos.yaml", json.dumps(policy))]),
     )
     if default:
-        pod_claim = pod_claim.with_defaults(Defaults.model_validate({"egress": default}))
+        pod_claim = pod_claim.with_defaults(parse_defaults({"egress": default}))
     assert pod_claim.minimum_bps == PerDirection(tx=bps, rx=0)
 
 
@@ -96,7 +96,7 @@ def test_a_minimum_counts_under_the_level_that_its_rule_gets(limit, default, exp
     pod_claim = claim(
         {"koordinator.sh/qos-config": json.dumps({"egress": rules})} | ({EGRESS: limit} if limit else {}),
         settings=parse_documents([("netqos.yaml", json.dumps(policy))]),
-    ).with_defaults(Defaults.model_validate({"egress": default} if default else {}))
+    ).with_defaults(parse_defaults({"egress": default} if default else {}))
     assert pod_claim.minimums_by_level(Direction.TX) == expected
     assert pod_claim.minimums_by_level(Direction.RX) == {}
 
