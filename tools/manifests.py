@@ -13,6 +13,8 @@ from pathlib import Path
 from netqos.cluster.manifests.bundle import cluster_objects, to_yaml
 from netqos.cluster.manifests.installation import CustomResource, Installation
 from netqos.cluster.manifests.rbac import uninstall_rbac
+from netqos.cluster.model.match_conditions import match_changed
+from netqos.model.labels import LabelRequirement
 from testbed.conda.programs import client_folder
 from testbed.manifests import CHART, DAEMONSET, by_name, helm, without_chart_config
 
@@ -26,16 +28,34 @@ COMPONENTS = {
     "publish-load": {"config": {"kubernetes": {"publishLoad": True}}},
 }
 
+_SELECTOR = frozenset({LabelRequirement(key="LABEL_", operator="Exists", values=frozenset())})
 _PLACEHOLDERS = Installation(
     namespace="NAMESPACE_",
     exempt_namespaces=("EXEMPT_",),
     custom_resources=(CustomResource(group="GROUP_", plural="PLURAL_"),),
-    batch_label_keys=("LABEL_",),
+    batch_pods=(_SELECTOR,),
 )
 _HEAD = """{{- if (.Values.controller).enabled }}
 {{- $exempt := prepend (.Values.controller.exemptNamespaces | default list) .Release.Namespace | uniq }}
 {{- $kinds := dig "controller" "customKinds" list .Values.config }}
-{{- $labels := include "netqos.batchLabels" . | fromJsonArray }}
+{{- /* The CEL of netqos.cluster.model.match_conditions, for each selector of policy.batchPods. */}}
+{{- $matchChanged := "" }}
+{{- range ((.Values.config).policy).batchPods }}
+  {{- $requirements := .matchExpressions | default list }}
+  {{- range $key, $value := .matchLabels }}
+    {{- $requirements = append $requirements (dict "key" $key "operator" "In" "values" (list $value)) }}
+  {{- end }}
+  {{- $tests := list }}
+  {{- range $requirements }}
+    {{- $label := printf "one.metadata.?labels[?%q]" .key }}
+    {{- $test := printf "%s.hasValue()" $label }}
+    {{- with .values }}{{ $test = printf `(%s.orValue("?") in %s)` $label (uniq . | sortAlpha | toJson) }}{{ end }}
+    {{- if has .operator (list "NotIn" "DoesNotExist") }}{{ $test = print "!" $test }}{{ end }}
+    {{- $tests = append $tests $test }}
+  {{- end }}
+  {{- $matches := uniq $tests | sortAlpha | join "&&" }}
+  {{- $matchChanged = printf "%s[object,oldObject].exists_one(one,%s)||" $matchChanged $matches }}
+{{- end }}
 {{- $warns := eq (toString .Values.controller.mode) "warn" }}
 {{- $failsOpen := or $warns (eq (toString .Values.controller.failurePolicy) "Ignore") }}
 """
@@ -45,7 +65,7 @@ _SUBSTITUTIONS = (
     (r":NAMESPACE_:", ":{{ .Release.Namespace }}:"),
     (r"NAMESPACE_", "{{ quote .Release.Namespace }}"),
     (r"^( *)- apiGroups: \[GROUP_\]\n(\1  .*\n)+", _EACH_KIND),
-    (r'"LABEL_",', "{{ range $labels }}{{ quote . }},{{ end }}"),
+    (re.escape(f"{match_changed(_SELECTOR)}||"), "{{ $matchChanged }}"),
     (r"GROUP_", "{{ quote $name._2 }}"),
     (r"PLURAL_(/scale)?", r'"{{ $name._0 }}\1"'),
 )

@@ -14,6 +14,7 @@ from netqos.cluster.manifests.installation import CustomResource, Installation
 from netqos.cluster.manifests.rbac import controller_rbac
 from netqos.cluster.manifests.webhooks import webhooks
 from netqos.cluster.model.keys import NAME, PROJECT_LABEL
+from netqos.settings.selectors import Selector
 from testbed.apiserver.client import ApiError
 from testbed.apiserver.kube import pods_path
 from testbed.apiserver.launch import Ports, end, start_program
@@ -123,7 +124,7 @@ class Controllers:
         *flags: str,
         replicas: int = 2,
         custom_resources: Sequence[CustomResource] = (),
-        batch_label_keys: Sequence[str] = (),
+        batch_pods: Sequence[object] = (),
         direct: bool = False,
     ) -> Controllers:
         """Replace any running replicas, and wait until the API server reaches the new ones.
@@ -138,12 +139,12 @@ class Controllers:
         installation = Installation(
             webhook_url=self.url,
             custom_resources=tuple(custom_resources),
-            batch_label_keys=tuple(batch_label_keys),
+            batch_pods=tuple(Selector.model_validate(selector).requirements() for selector in batch_pods),
         )
         self.plane.apply([*controller_rbac(installation), *webhooks(installation)])
         self.revive()
         wait_until(self._is_reachable)
-        self._is_default = not (flags or custom_resources or batch_label_keys or direct) and replicas == 2
+        self._is_default = not (flags or custom_resources or batch_pods or direct) and replicas == 2
         return self
 
     def revive(self) -> None:

@@ -888,15 +888,15 @@ webhooks:
       != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
       != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
       && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || (request.?subResource.orValue('''')
-      == '''' && [''conditions'', ''state''].exists(key, object.?status[?key] != oldObject.?status[?key])) || ["koordinator.sh/qosClass","netqos.koordinator.sh/heavy"].exists(key,
-      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
-      "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
-      "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
-      "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
-      "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst", "qos.projectcalico.org/ingressBurst",
-      "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires",
-      "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key,
-      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      == '''' && [''conditions'', ''state''].exists(key, object.?status[?key] != oldObject.?status[?key])) || ["koordinator.sh/qosClass",
+      "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
+      ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
+      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate",
+      "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
+      "qos.projectcalico.org/ingressBurst", "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group",
+      "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash",
+      "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: others.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -936,15 +936,15 @@ webhooks:
       != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
       != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
       && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || (request.?subResource.orValue('''')
-      == '''' && [''conditions'', ''state''].exists(key, object.?status[?key] != oldObject.?status[?key])) || ["koordinator.sh/qosClass","netqos.koordinator.sh/heavy"].exists(key,
-      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
-      "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
-      "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
-      "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
-      "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst", "qos.projectcalico.org/ingressBurst",
-      "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires",
-      "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key,
-      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      == '''' && [''conditions'', ''state''].exists(key, object.?status[?key] != oldObject.?status[?key])) || ["koordinator.sh/qosClass",
+      "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
+      ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
+      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate",
+      "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
+      "qos.projectcalico.org/ingressBurst", "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group",
+      "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash",
+      "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: kinds.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -968,15 +968,15 @@ webhooks:
       != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
       != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
       && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || (request.?subResource.orValue('''')
-      == '''' && [''conditions'', ''state''].exists(key, object.?status[?key] != oldObject.?status[?key])) || ["koordinator.sh/qosClass","netqos.koordinator.sh/heavy"].exists(key,
-      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
-      "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
-      "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
-      "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
-      "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst", "qos.projectcalico.org/ingressBurst",
-      "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires",
-      "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key,
-      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      == '''' && [''conditions'', ''state''].exists(key, object.?status[?key] != oldObject.?status[?key])) || ["koordinator.sh/qosClass",
+      "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
+      ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
+      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate",
+      "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
+      "qos.projectcalico.org/ingressBurst", "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group",
+      "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash",
+      "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: bind.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:

@@ -36,7 +36,7 @@ REQUESTS = [{"name": "main", "image": "none", "resources": {"requests": {"cpu": 
 def api(own_controllers, objects, tmp_path):
     config = tmp_path / "netqos.yaml"
     config.write_text(CONFIG)
-    own_controllers.start(f"--config={config}", replicas=1, batch_label_keys=["job-name"])
+    own_controllers.start(f"--config={config}", replicas=1, batch_pods=[JOBS])
     return objects.api
 
 
@@ -271,3 +271,77 @@ def test_a_new_selector_moves_only_the_running_pods_that_may_be_in_l2(own_contro
     wait_until(lambda: reported(api, NAMESPACE, "WebhookOutdated"))
     assert on_node(api.patch(f"{older.pods}/job", annotated({MARK: "true"}))) == "L1"
     wait_charged(older, l1="50M", l2="0")
+
+
+def test_a_selector_that_makes_a_deployment_need_a_limit_is_reported_and_named(
+    own_controllers, objects, tmp_path
+):
+    api = objects.api
+    config = tmp_path / "netqos.yaml"
+    config.write_text("{}")
+    own_controllers.start(f"--config={config}", replicas=1)
+    teams = {}
+    for name, levels, limit in (
+        ("exempt", ["l1"], {}),
+        ("limited", BOTH, {"egress": "1M"}),
+        ("moved", BOTH, {}),
+    ):
+        teams[name] = team_with(objects, {"l2.egress": "1G"}, levels)
+        spec = {
+            "selector": {"matchLabels": JOB},
+            "template": template(labels=JOB, containers=REQUESTS, **limit),
+        }
+        path = f"/apis/apps/v1/namespaces/{teams[name].namespace}/deployments"
+        api.create(path, {"metadata": {"name": "export"}, "spec": spec})
+
+    config.write_text(CONFIG)
+    moved = teams["moved"]
+    wait_until(lambda: moved.namespace in reported(api, "default", "DefaultLevelNeedsLimit"), 60)
+    messages = reported(api, "default", "DefaultLevelNeedsLimit")
+    assert not {teams["exempt"].namespace, teams["limited"].namespace} & messages.keys()
+    assert "Deployment export" in messages[moved.namespace]
+    refusal = refusal_if_any(api.create, moved.pods, pod("successor", labels=JOB, containers=REQUESTS))
+    assert 'selector "job-name"' in refusal
+    # A BestEffort pod is in L2 without the selector too.
+    refusal = refusal_if_any(api.create, moved.pods, pod("idle", labels=JOB))
+    assert ("has no egress limit" in refusal, "selector" in refusal) == (True, False)
+
+
+def test_while_the_controller_is_down_only_a_change_of_the_match_is_refused(own_controllers, objects, join):
+    api = objects.api
+    selectors = [
+        {"matchLabels": {"role": "backup"}},
+        {
+            "matchExpressions": [
+                {"key": "job-name", "operator": "Exists"},
+                {"key": "role", "operator": "NotIn", "values": ["primary", "replica"]},
+                {"key": "urgent", "operator": "DoesNotExist"},
+            ]
+        },
+    ]
+    own_controllers.start(replicas=1, batch_pods=selectors)
+    path = pods_path(join(levels=BOTH))
+    for name, labels in (("database", {"role": "replica"}), ("job", JOB), ("plain", {})):
+        api.create(path, pod(name, labels=labels, containers=REQUESTS))
+    own_controllers.replicas[0].stop()
+
+    def is_refused(name, labels):
+        refusal = refusal_if_any(api.patch, f"{path}/{name}", labelled(labels), dryRun="All")
+        assert not refusal or "failed calling webhook" in refusal
+        return bool(refusal)
+
+    passing = [
+        ("database", {"role": "primary"}),
+        ("database", {"role": None}),
+        ("database", JOB),
+        ("job", {"job-name": "other", "role": ""}),
+        ("plain", {"urgent": "true"}),
+    ]
+    refused = [
+        ("database", {"role": "backup"}),
+        ("job", {"role": "primary"}),
+        ("job", {"urgent": ""}),
+        ("job", {"job-name": None}),
+        ("plain", JOB),
+    ]
+    assert [change for change in passing + refused if is_refused(*change)] == refused

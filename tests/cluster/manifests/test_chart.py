@@ -17,6 +17,14 @@ MPI_JOB = {"resource": "mpijobs.v2beta1.kubeflow.org", "parts": [{"template": "s
 BATCH_PODS = [
     {"matchLabels": {"spark-role": "executor", "a.example/team": "etl"}},
     {"matchExpressions": [{"key": key, "operator": "Exists"} for key in ("job-name", "spark-role")]},
+    {
+        "matchLabels": {"tier": ""},
+        "matchExpressions": [
+            {"key": "role", "operator": "NotIn", "values": ["replica", "primary", "replica"]},
+            {"key": "tier", "operator": "In", "values": [""]},
+            {"key": "urgent", "operator": "DoesNotExist"},
+        ],
+    },
 ]
 EVERYTHING = {
     "config": {
@@ -81,7 +89,7 @@ def test_the_command_follows_its_flags_as_the_chart_follows_its_values(renderer,
     done = manifests(*flags)
     assert (done.returncode, done.stderr) == (0, "")
     assert "mpijobs/scale" in done.stdout
-    assert '"a.example/team","job-name","spark-role",' in done.stdout
+    assert '"a.example/team"' in done.stdout
     assert (
         by_name(yaml.load_all(done.stdout, yaml.CSafeLoader)).items()
         <= by_name(helm(renderer, "qos", EVERYTHING)).items()
@@ -140,6 +148,12 @@ def test_the_command_prints_nothing_for_bad_input(flag, capsys):
 def test_args_cannot_contradict_the_webhooks(renderer, args):
     with pytest.raises(RenderFailed, match=r"controller\.args"):
         helm(renderer, NAMESPACE, {"controller": {"enabled": True, "args": args}})
+
+
+def test_the_uninstall_hook_is_retried_until_its_deadline(renderer):
+    job = by_name(helm(renderer, NAMESPACE, {"controller": {"enabled": True}}))["Job", UNINSTALL]["spec"]
+    # The Job controller waits 10 s before the first retry, and twice as long before each further one.
+    assert sum(10 * 2**retry for retry in range(job["backoffLimit"])) >= job["activeDeadlineSeconds"]
 
 
 def test_a_hub_needs_a_cluster_name(renderer):

@@ -58,7 +58,7 @@ def _objects(arguments: argparse.Namespace) -> list[Json]:
         exempt_namespaces=arguments.exempt_namespaces,
         custom_resources=tuple(CustomResource(group=kind.group, plural=kind.plural) for kind in kinds),
         fails_open=arguments.mode == "warn" or arguments.failure_policy == "Ignore",
-        batch_label_keys=tuple(sorted(settings.batch_label_keys)),
+        batch_pods=settings.batch_pods,
     )
     namespace = [_DEFAULT_NAMESPACE] if installation.namespace == DEFAULT_NAMESPACE else []
     return [*namespace, *cluster_objects(installation)]

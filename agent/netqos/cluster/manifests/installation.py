@@ -15,6 +15,7 @@ from netqos.cluster.model.resources import (
     QUOTAS,
     VALIDATING_WEBHOOKS,
 )
+from netqos.model.labels import LabelSelector
 from netqos.settings.values import DEFAULT_NAMESPACE
 
 PLURALS = tuple(resource.plural for resource in (POLICIES, PROJECTS, QUOTAS, DOMAINS))
@@ -38,7 +39,7 @@ class Installation:
 
     Without `webhook_url`, the API server calls the Service. `namespace` is exempt even if it is not listed, so that the
     webhook never blocks its own pods. With `fails_open`, a request passes if the controller does not answer.
-    `batch_label_keys` are the labels that `policy.batchPods` names, whose change needs a review.
+    `batch_pods` are the selectors of `policy.batchPods`. A pod that begins or ceases to match one needs a review.
     """
 
     namespace: str = DEFAULT_NAMESPACE
@@ -46,7 +47,7 @@ class Installation:
     exempt_namespaces: tuple[str, ...] = EXEMPT_NAMESPACES
     custom_resources: tuple[CustomResource, ...] = ()
     fails_open: bool = False
-    batch_label_keys: tuple[str, ...] = ()
+    batch_pods: tuple[LabelSelector, ...] = ()
 
     def exempt_requirement(self, operator: str) -> Json:
         """Build the requirement of a namespace selector that is `In` or `NotIn` the exempt namespaces."""

@@ -18,6 +18,7 @@ from netqos.cluster.model.keys import (
     PROJECT_LABEL,
     TEMPLATE_HASH_LABEL,
 )
+from netqos.cluster.model.match_conditions import match_changed
 from netqos.cluster.model.review import JUDGED_ANNOTATIONS
 
 _TIMEOUT_S = 10
@@ -53,8 +54,7 @@ _SCALABLE = ("deployments", "replicasets", "statefulsets")
 
 def webhooks(installation: Installation) -> list[Json]:
     """Build the mutating and the validating configuration."""
-    labels = (*installation.batch_label_keys, *POD_LABELS)
-    may_need_additions = f"{_CREATION_OR_APPLY} || {_any_changed('labels', labels)}"
+    may_need_additions = f"{_CREATION_OR_APPLY} || {_labels_changed(installation, POD_LABELS)}"
     mutating = _by_membership(
         installation,
         "mutate",
@@ -70,7 +70,7 @@ def webhooks(installation: Installation) -> list[Json]:
     mutating.append(
         _webhook(installation, "kinds.mutate", "mutate", rules=[quantities], timeoutSeconds=_SHORT_TIMEOUT_S)
     )
-    changed = [{"name": "relevant-change", "expression": _relevant_change(labels)}]
+    changed = [{"name": "relevant-change", "expression": _relevant_change(installation)}]
     own_kinds = [
         _rule(GROUP, PLURALS, _WRITES, version="*", scope="Cluster"),
         _rule(GROUP, ["networkprojects", "networkquotas"], ["DELETE"], version="*", scope="Cluster"),
@@ -149,12 +149,17 @@ def _workloads(installation: Installation) -> list[Json]:
 
 def _any_changed(field: str, keys: Sequence[str]) -> str:
     """Build the CEL expression for a change of any of these labels or annotations."""
-    # Without spaces YAML cannot fold a list of labels, into which the chart inserts its own keys.
-    listed = json.dumps(keys, separators=("," if field == "labels" else ", ", ":"))
-    return f"{listed}.exists(key, object.metadata.?{field}[?key] != oldObject.metadata.?{field}[?key])"
+    return (
+        f"{json.dumps(keys)}.exists(key, object.metadata.?{field}[?key] != oldObject.metadata.?{field}[?key])"
+    )
 
 
-def _relevant_change(labels: Sequence[str]) -> str:
+def _labels_changed(installation: Installation, keys: Sequence[str]) -> str:
+    """Build the CEL expression for a change of these labels, or of a match in `policy.batchPods`."""
+    return "||".join([*map(match_changed, installation.batch_pods), _any_changed("labels", keys)])
+
+
+def _relevant_change(installation: Installation) -> str:
     """Build the CEL expression that skips updates of finalizers, status and foreign annotations, such as a CNI's."""
     return " || ".join(
         [
@@ -165,7 +170,7 @@ def _relevant_change(labels: Sequence[str]) -> str:
             "object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences",
             _ORPHAN_RELABELLED,
             _OWN_STATUS_CHANGED,
-            _any_changed("labels", [*labels, HEAVY_LABEL]),
+            _labels_changed(installation, [*POD_LABELS, HEAVY_LABEL]),
             _any_changed("annotations", JUDGED_ANNOTATIONS),
         ]
     )

@@ -78,11 +78,20 @@ class ProjectQuotas:
                 f"{GROUP_ANNOTATION} is {given}; set it to one of {', '.join(self.groups)}"
             )
         for name, word in sorted(self._unclaimed(claim) - (self._unclaimed(old) if old else set())):
+            cause = ""
+            if (name, word) in self.limits_needed_by_selector(claim):
+                cause = f', and the selector "{claim.batch_selector}" of policy.batchPods puts it in l2'
             return (
-                f'NetworkQuota "{name}" limits {word}, but the pod has no {word} limit; set the pod annotation '
+                f'NetworkQuota "{name}" limits {word}, but the pod has no {word} limit{cause}; set the pod annotation '
                 f"koordinator.sh/{word}-bandwidth to a rate such as 50M (0 and percentages do not count)"
             )
         return None
+
+    def limits_needed_by_selector(self, claim: Claim) -> set[tuple[str, str]]:
+        """Return each quota and direction in which a claim lacks a limit only because it matches `policy.batchPods`."""
+        if claim.unmatched_level is None:
+            return set()
+        return self._unclaimed(claim) - self._unclaimed(claim.without_match().with_defaults(self.defaults))
 
     def _unclaimed(self, claim: Claim) -> set[tuple[str, str]]:
         return {

@@ -2,7 +2,24 @@
 {{- if (.Values.controller).enabled }}
 {{- $exempt := prepend (.Values.controller.exemptNamespaces | default list) .Release.Namespace | uniq }}
 {{- $kinds := dig "controller" "customKinds" list .Values.config }}
-{{- $labels := include "netqos.batchLabels" . | fromJsonArray }}
+{{- /* The CEL of netqos.cluster.model.match_conditions, for each selector of policy.batchPods. */}}
+{{- $matchChanged := "" }}
+{{- range ((.Values.config).policy).batchPods }}
+  {{- $requirements := .matchExpressions | default list }}
+  {{- range $key, $value := .matchLabels }}
+    {{- $requirements = append $requirements (dict "key" $key "operator" "In" "values" (list $value)) }}
+  {{- end }}
+  {{- $tests := list }}
+  {{- range $requirements }}
+    {{- $label := printf "one.metadata.?labels[?%q]" .key }}
+    {{- $test := printf "%s.hasValue()" $label }}
+    {{- with .values }}{{ $test = printf `(%s.orValue("?") in %s)` $label (uniq . | sortAlpha | toJson) }}{{ end }}
+    {{- if has .operator (list "NotIn" "DoesNotExist") }}{{ $test = print "!" $test }}{{ end }}
+    {{- $tests = append $tests $test }}
+  {{- end }}
+  {{- $matches := uniq $tests | sortAlpha | join "&&" }}
+  {{- $matchChanged = printf "%s[object,oldObject].exists_one(one,%s)||" $matchChanged $matches }}
+{{- end }}
 {{- $warns := eq (toString .Values.controller.mode) "warn" }}
 {{- $failsOpen := or $warns (eq (toString .Values.controller.failurePolicy) "Ignore") }}
 apiVersion: apiextensions.k8s.io/v1
@@ -989,7 +1006,8 @@ webhooks:
       "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
       "qos.projectcalico.org/ingressBurst", "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group",
       "netqos.koordinator.sh/expires"].exists(key, oldObject.metadata.?annotations[?key].hasValue() && !object.metadata.?annotations[?key].hasValue())
-      || [{{ range $labels }}{{ quote . }},{{ end }}"koordinator.sh/qosClass"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key])'}
+      || {{ $matchChanged }}["koordinator.sh/qosClass"].exists(key,
+      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key])'}
   reinvocationPolicy: IfNeeded
 - name: others.mutate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
@@ -1020,7 +1038,8 @@ webhooks:
       "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
       "qos.projectcalico.org/ingressBurst", "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group",
       "netqos.koordinator.sh/expires"].exists(key, oldObject.metadata.?annotations[?key].hasValue() && !object.metadata.?annotations[?key].hasValue())
-      || [{{ range $labels }}{{ quote . }},{{ end }}"koordinator.sh/qosClass"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key])'}
+      || {{ $matchChanged }}["koordinator.sh/qosClass"].exists(key,
+      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key])'}
   reinvocationPolicy: IfNeeded
 - name: kinds.mutate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
@@ -1090,15 +1109,15 @@ webhooks:
       != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
       != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
       && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || (request.?subResource.orValue('''')
-      == '''' && [''conditions'', ''state''].exists(key, object.?status[?key] != oldObject.?status[?key])) || [{{ range $labels }}{{ quote . }},{{ end }}"koordinator.sh/qosClass","netqos.koordinator.sh/heavy"].exists(key,
-      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
-      "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
-      "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
-      "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
-      "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst", "qos.projectcalico.org/ingressBurst",
-      "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires",
-      "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key,
-      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      == '''' && [''conditions'', ''state''].exists(key, object.?status[?key] != oldObject.?status[?key])) || {{ $matchChanged }}["koordinator.sh/qosClass",
+      "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
+      ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
+      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate",
+      "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
+      "qos.projectcalico.org/ingressBurst", "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group",
+      "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash",
+      "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: others.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -1146,15 +1165,15 @@ webhooks:
       != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
       != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
       && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || (request.?subResource.orValue('''')
-      == '''' && [''conditions'', ''state''].exists(key, object.?status[?key] != oldObject.?status[?key])) || [{{ range $labels }}{{ quote . }},{{ end }}"koordinator.sh/qosClass","netqos.koordinator.sh/heavy"].exists(key,
-      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
-      "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
-      "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
-      "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
-      "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst", "qos.projectcalico.org/ingressBurst",
-      "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires",
-      "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key,
-      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      == '''' && [''conditions'', ''state''].exists(key, object.?status[?key] != oldObject.?status[?key])) || {{ $matchChanged }}["koordinator.sh/qosClass",
+      "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
+      ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
+      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate",
+      "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
+      "qos.projectcalico.org/ingressBurst", "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group",
+      "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash",
+      "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: kinds.validate.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
@@ -1178,15 +1197,15 @@ webhooks:
       != oldObject.?status.?qosClass || object.metadata.?ownerReferences != oldObject.metadata.?ownerReferences || (object.metadata.?labels
       != oldObject.metadata.?labels && (request.kind.kind == ''ReplicaSet'' || oldObject.metadata.?labels[?''pod-template-hash''].hasValue())
       && !oldObject.metadata.?ownerReferences.orValue([]).exists(one, one.?controller.orValue(false))) || (request.?subResource.orValue('''')
-      == '''' && [''conditions'', ''state''].exists(key, object.?status[?key] != oldObject.?status[?key])) || [{{ range $labels }}{{ quote . }},{{ end }}"koordinator.sh/qosClass","netqos.koordinator.sh/heavy"].exists(key,
-      object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) || ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS",
-      "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth", "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth",
-      "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth", "qos.projectcalico.org/ingressBandwidth",
-      "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate", "netqos.koordinator.sh/egress-burst",
-      "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst", "qos.projectcalico.org/ingressBurst",
-      "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group", "netqos.koordinator.sh/expires",
-      "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash", "kubernetes.io/config.seen"].exists(key,
-      object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
+      == '''' && [''conditions'', ''state''].exists(key, object.?status[?key] != oldObject.?status[?key])) || {{ $matchChanged }}["koordinator.sh/qosClass",
+      "netqos.koordinator.sh/heavy"].exists(key, object.metadata.?labels[?key] != oldObject.metadata.?labels[?key]) ||
+      ["koordinator.sh/net-qos-class", "koordinator.sh/networkQOS", "koordinator.sh/qos-config", "koordinator.sh/egress-bandwidth",
+      "koordinator.sh/ingress-bandwidth", "kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth", "qos.projectcalico.org/egressBandwidth",
+      "qos.projectcalico.org/ingressBandwidth", "netqos.koordinator.sh/egress-packet-rate", "netqos.koordinator.sh/ingress-packet-rate",
+      "netqos.koordinator.sh/egress-burst", "netqos.koordinator.sh/ingress-burst", "qos.projectcalico.org/egressBurst",
+      "qos.projectcalico.org/ingressBurst", "controller.netqos.koordinator.sh/l2-not-granted", "netqos.koordinator.sh/group",
+      "netqos.koordinator.sh/expires", "kubernetes.io/config.mirror", "kubernetes.io/config.source", "kubernetes.io/config.hash",
+      "kubernetes.io/config.seen"].exists(key, object.metadata.?annotations[?key] != oldObject.metadata.?annotations[?key])'}
 - name: bind.netqos.koordinator.sh
   admissionReviewVersions: [v1]
   clientConfig:
