@@ -312,6 +312,7 @@ def _parse_reservation(document: Json) -> Reservation:
         since_s=parse_time(document.get("since")) or 0.0,
         shared_with=text(document, "sharedWith"),
         is_declared=document.get("declared") is True,
+        # Releases up to 0.9.0 stored the reservation of a pod with `pod` instead of `resource`.
         resource=PODS.full_name if document.get("pod") is True else text(document, "resource"),
     )
 
@@ -330,7 +331,6 @@ def _format(reservation: Reservation) -> Json:
         "since": reservation.since_s and format_micro_time(reservation.since_s),
         "sharedWith": reservation.shared_with,
         "declared": reservation.is_declared,
-        # A leader of 0.7.0 reads only `pod`.
-        **({"pod": True} if reservation.resource == PODS.full_name else {"resource": reservation.resource}),
+        "resource": reservation.resource,
     }
     return {key: value for key, value in document.items() if value}

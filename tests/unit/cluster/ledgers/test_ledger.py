@@ -12,6 +12,7 @@ from netqos.cluster.ledgers.ledger import (
     format_amounts,
     parse_amounts,
 )
+from netqos.cluster.model.resources import PODS
 
 LIMITS = {"quota": {"egress": 1000}}
 
@@ -101,3 +102,9 @@ def test_fields_that_the_ledger_does_not_know_are_stored_again():
     ledger = Ledger({"scaleUps": {"pods": {"nodes": 2}}})
     ledger.reserve("a@0", wanted(1), LIMITS)
     assert ledger.changed_status()["scaleUps"] == {"pods": {"nodes": 2}}
+
+
+def test_a_pods_reservation_is_read_in_the_stored_form_of_0_9_0():
+    stored = {"old": {"pod": True}, "new": {"resource": PODS.full_name}}
+    reserved = Ledger({"reserved": stored}).reserved
+    assert reserved["old"].resource == reserved["new"].resource == PODS.full_name
