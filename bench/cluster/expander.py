@@ -55,7 +55,9 @@ def cluster_expander(options: Options) -> list[Figure]:
                     unit="s",
                     runs=tuple(seconds(request(listed, numbers)) for listed in renamed),
                     target=at_most(1),
-                    baseline=tuple(seconds(request(listed[:1], numbers)) for listed in renamed),
+                    baseline=tuple(
+                        seconds(request([listed[0].replace(b"run-", b"one-")], numbers)) for listed in renamed
+                    ),
                     baseline_name="one pod each",
                     note=f"a request of {len(request(pods, numbers)) / 1e6:.0f} MB; the autoscaler waits 5 s",
                 )
