@@ -13,7 +13,7 @@ from netqos.cluster.state.metrics import Metrics
 from testbed.environment import ROOT
 
 PAGE = (ROOT / "docs/cluster/reference.md").read_text(encoding="utf-8")
-WORDS = {word for code in re.findall(r"`([^`]+)`", PAGE) for word in re.findall(r"[\w-]+", code)}
+WORDS = {word for code in re.findall(r"`+([^`]+)`+", PAGE) for word in re.findall(r"[\w-]+", code)}
 SPECS = {
     crd["spec"]["names"]["kind"]: crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"][
         "spec"

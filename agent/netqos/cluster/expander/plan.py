@@ -101,6 +101,7 @@ def _new_entries(
     """Return the choice's entry for each of its domains."""
     if not choice.count:
         return {}
+    invented = max(option.invented_pods for option in choice.options)
     entries = {}
     for domain in choice.domains:
         # Balancing would pass `maxNodes` in a domain without a CapacityQuota, so it must be off there. Nodes that join
@@ -111,17 +112,17 @@ def _new_entries(
         earlier: Counter[str] = Counter()
         for other in among:
             earlier |= Counter(other.reserved)  # overlapping domains have entries for the same nodes
-        entries[domain.name] = scale_ups.new_entry(
+        entry = scale_ups.new_entry(
             nodes=choice.count,
             target=domain.taken + choice.count,
             among=names,
             among_target=census.size(names).nodes + earlier.total() + choice.count,
             claims_bps=choice.claims_bps,
-            options=_approved(choice.options, releases[domain.name].domain),
-            invented=max(option.invented_pods for option in choice.options),
             overlaps=not may_be_split and any(domain.reserved.values()),
             now_s=census.now_s,
         )
+        approved = _approved(choice.options, releases[domain.name].domain)
+        entries[domain.name] = entry | scale_ups.format_options(approved, invented=invented)
     return entries
 
 

@@ -160,12 +160,10 @@ def new_entry(
     among: Collection[str],
     among_target: int,
     claims_bps: PerDirection[int],
-    options: Iterable[Approved],
-    invented: int,
     overlaps: bool,
     now_s: float,
 ) -> Json:
-    """Build an entry. It names every field, because a second attempt merges it into the first one's."""
+    """Build an entry without its pods. It names every field, because a second attempt merges it into the first one's."""
     return {
         "nodes": nodes,
         "target": target,
@@ -173,9 +171,15 @@ def new_entry(
         "amongTarget": among_target,
         "claims": format_claims(claims_bps),
         "until": format_time(now_s + LIFETIME_S),
+        "overlaps": overlaps or None,
+    }
+
+
+def format_options(options: Iterable[Approved], *, invented: int) -> Json:
+    """Return the fields of an entry that describe its pods."""
+    return {
         "options": [{"nodes": option.nodes, "pods": format_pods(option.pods)} for option in options],
         "inventedPods": invented or None,
-        "overlaps": overlaps or None,
     }
 
 

@@ -93,8 +93,8 @@ class Option:
     """A node group that the autoscaler could grow by `count` nodes.
 
     `labels` are those of the group's template Node, None if the request has none. `claims_bps` counts the pods
-    that would fit there by their claim. `pods` has the digests of the real ones, and `invented_pods` counts those that only
-    the autoscaler knows.
+    that would fit there by their claim. `pods` has the digests of the real ones, and `invented_pods` counts those
+    that only the autoscaler knows.
     """
 
     group: str
