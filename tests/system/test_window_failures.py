@@ -11,6 +11,7 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon
 from netqos.rig.node import Rig
 from testbed.waiting import wait_until
+from tests.system.window_node import expect_low_window, node
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "tcx")
 
@@ -106,3 +107,10 @@ def test_an_error_that_lasts_is_logged_and_shown_until_it_ends(rig, tmp_path):
     assert [line["monitor"] for line in logged(daemon, "monitor-failed")] == ["windows"]
     flag.unlink()
     wait_until(lambda: link_count(daemon) == 4 and windows(daemon)["state"] != "unavailable")
+
+
+def test_a_daemon_that_restores_on_exit_leaves_no_qdisc_behind_for_its_window_filters():
+    with node("tc", "clsact", onExit="restore") as (rig, daemon):
+        expect_low_window(rig.pod("job"), rig.wire, rig.wire.address)
+        assert daemon.stop(timeout_s=60) == 0
+        assert "clsact" not in rig.node.run(["tc", "qdisc", "show"]).stdout
