@@ -30,6 +30,7 @@ from netqos_tc.diagnostics import iptables_legacy
 from netqos_tc.diagnostics.checks import BypassDetector, CounterChecks
 from netqos_tc.diagnostics.edge_matches import EdgeMatches
 from netqos_tc.diagnostics.priority_scan import PriorityScanner
+from netqos_tc.diagnostics.stuck_queues import StuckQueues
 from netqos_tc.diagnostics.unclassified import EGRESS, INBOUND, Watch
 from netqos_tc.fastpath import TcFastPath
 from netqos_tc.htb import classids
@@ -83,6 +84,7 @@ class Kernel:
         checks = CounterChecks(self.route, egress, inbound, context.monotonic)
         self.edge_matches = EdgeMatches(self.reader.edge, context.monotonic)
         self.bypass = BypassDetector(self.reader, checks, context.monotonic)
+        self.stuck_queues = StuckQueues(self.route, context.monotonic)
 
     def close(self) -> None:
         """Remove the diagnostic tables and close everything. The objects that shape traffic stay in the kernel."""
@@ -186,6 +188,7 @@ class TcBackend:
         kernel = self._open()
         inventory = await kernel.cache.observe(self._watched_devices())
         kernel.balancer.hide(inventory.specs)
+        kernel.stuck_queues.mark(inventory.specs)
         if not kernel.priority_scanner.has_scanned:
             await self._scan_priority_rules(kernel)
         if self._net_classes is not None:
@@ -261,6 +264,7 @@ class TcBackend:
         kernel = self._open()
         keys = edits.keys(plan.operations)
         kernel.bypass.reset(edits.rebuilt_devices(plan.operations))
+        kernel.stuck_queues.forget(keys)
         if not self._scope.is_shaping:
             kernel.bypass.stop()
         self._ownership.note_writes(plan.operations)
@@ -289,6 +293,7 @@ class TcBackend:
         now_s = self._context.monotonic()
         return kernel is not None and not (
             await kernel.bypass.has_changed(observed, self._scope)
+            or await kernel.stuck_queues.has_changed(observed, self._class_dump)
             or kernel.monitor.has_changed(self._watched_devices())
             or await kernel.sandboxes.plain_devices(observed.devices, observed.hooks)
             != observed.plain_devices

@@ -47,6 +47,20 @@ async def read_tree(route: NetlinkSocket, ifindex: int) -> int:
 
 async def read(route: NetlinkSocket, parents: Collection[Parent]) -> Mapping[Parent, int]:
     """Return the drops of the qdiscs at these parents. One that is missing or of another kind has none."""
+    drops = dict.fromkeys(parents, 0)
+    for parent, message in (await _read_qdiscs(route, parents)).items():
+        if text(tc.attribute_of(message.body, tc.TCA_KIND)) in DROPPING_KINDS:
+            drops[parent] = htb.read_counters(message).drops
+    return drops
+
+
+async def read_each(route: NetlinkSocket, parents: Collection[Parent]) -> Mapping[Parent, tc.Counters]:
+    """Return all counters of each qdisc that exists at one of these parents."""
+    qdiscs = await _read_qdiscs(route, parents)
+    return {parent: htb.read_counters(message) for parent, message in qdiscs.items()}
+
+
+async def _read_qdiscs(route: NetlinkSocket, parents: Collection[Parent]) -> dict[Parent, Message]:
     messages: list[Message | None] = []
     if len(parents) > _MAX_SINGLE_READS:
         messages += await route.dump(dump_qdiscs())
@@ -54,9 +68,10 @@ async def read(route: NetlinkSocket, parents: Collection[Parent]) -> Mapping[Par
         for ifindex, parent in parents:
             request = tc_requests.get_qdisc_at(ifindex, parent)
             messages.append(await route.find(request, errno.ENOENT, errno.ENODEV))
-    drops = dict.fromkeys(parents, 0)
+    requested = frozenset(parents)
+    qdiscs = {}
     for message in filter(None, messages):
         _family, ifindex, _handle, parent, _info = tc.TCMSG.unpack_from(message.body)
-        if (ifindex, parent) in drops and text(tc.attribute_of(message.body, tc.TCA_KIND)) in DROPPING_KINDS:
-            drops[ifindex, parent] = htb.read_counters(message).drops
-    return drops
+        if (ifindex, parent) in requested:
+            qdiscs[ifindex, parent] = message
+    return qdiscs

@@ -44,7 +44,10 @@ _PROGRAMS: Final = frozenset({handles.SAVE_CLASS, handles.RESTORE_CLASS})
 
 
 class Clsact(NamedTuple):
-    """The filters of one device: the foreign ones, the IFB redirect, the programs, and the target of its limiter."""
+    """The filters of one device: the foreign ones, the IFB redirect, the programs, and the target of its limiter.
+
+    The target is -1 if the limiter's redirect must be created again.
+    """
 
     hook: Hook
     redirect: RedirectSpec | None = None
@@ -199,9 +202,10 @@ class ClsactReader:
             for place, tc_filter in enumerate(running)
             if program_name(tc_filter) in _PROGRAMS
         )
-        return Clsact(
-            hook, redirect.read_redirect(egress), programs, None if limiter is None else limiter.target
-        )
+        limiter_target = None
+        if limiter is not None:
+            limiter_target = -1 if limiter.handle == tc.SHARED_HANDLE else limiter.target
+        return Clsact(hook, redirect.read_redirect(egress), programs, limiter_target)
 
     async def _dump(self, ifindex: int, hook: str) -> Sequence[Filter]:
         try:

@@ -1,9 +1,8 @@
 """Clear the token debt of a leaf whose rate has been raised.
 
 HTB records a debt as time, which a higher rate does not shorten. One message of 32 kB at a leaf's planned rate can
-take 20 s to pay off. The kernel refills a class's buckets only when it creates the class, or when the class loses its
-last child (htb_parent_to_leaf in net/sched/sch_htb.c). So the leaf gets a child for a few microseconds. That replaces
-its qdisc, and is therefore done only while the leaf is empty.
+take 20 s to pay off. `htb.reset_leaf` clears the debt. That replaces the leaf's qdisc, and is therefore done only while
+the leaf is empty.
 """
 
 from __future__ import annotations
@@ -11,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Final
 
 from netqos.errors import Retryable
@@ -19,7 +17,6 @@ from netqos.linux.netlink import Message, NetlinkSocket
 from netqos_tc.htb.params import TICK_NS
 from netqos_tc.kernel import leaf_children
 from netqos_tc.kernel.tc import htb, leaf_qdiscs
-from netqos_tc.model import handles
 from netqos_tc.model.keys import ClassKey, QueueKey
 from netqos_tc.model.specs import LeafQueueSpec
 
@@ -44,7 +41,7 @@ async def clear(route: NetlinkSocket, leaves: Mapping[ClassKey, LeafQueueSpec]) 
             if class_reply is None or htb.read_tokens(class_reply)[0] > -_TOLERATED_DEBT:
                 del pending[key]
             elif _can_refill(class_reply):
-                await _refill(route, key, class_reply, pending.pop(key))
+                await _refill(route, key, pending.pop(key))
         if not pending:
             break
         await asyncio.sleep(_PAUSE_S)
@@ -57,13 +54,8 @@ def _can_refill(message: Message) -> bool:
     return not leaf.counters.backlog_bytes and leaf.spec.cbuffer - ctokens <= _MAX_REFILL
 
 
-async def _refill(route: NetlinkSocket, key: ClassKey, message: Message, queue: LeafQueueSpec) -> None:
-    child = replace(htb.read_class(message).spec, parent=handles.class_id(key.minor, key.ifindex))
-    requests = [
-        htb.make_class(key.ifindex, handles.TRANSIENT, child),
-        htb.delete_class(key.ifindex, handles.TRANSIENT),
-        leaf_qdiscs.make(key.ifindex, key.minor, queue),
-    ]
+async def _refill(route: NetlinkSocket, key: ClassKey, queue: LeafQueueSpec) -> None:
+    requests = [*htb.reset_leaf(key.ifindex, key.minor), leaf_qdiscs.make(key.ifindex, key.minor, queue)]
     errors = await route.write(requests)
     if queue.has_child and not any(errors):
         attach = await leaf_children.request(route, QueueKey(key.ifindex, key.minor), None, queue)

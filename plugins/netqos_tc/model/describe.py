@@ -148,6 +148,8 @@ def change(
         for name, value in new.items()
         if old.get(name) != value
     ]
+    if isinstance(before, LeafQueueSpec | LimiterSpec) and before.is_stuck:
+        parts.append("replace the queue, which holds packets but has stopped sending")
     owner = names.leaf(key.minor) if isinstance(key, ClassKey | QueueKey | RulesKey) else ""
     summary = ", ".join(parts) or "recreated"
     return f"{owner}: {summary}" if owner else summary

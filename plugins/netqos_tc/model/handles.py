@@ -38,6 +38,9 @@ A redirected packet skips all later filters, so the redirect comes after automat
 and those of other agents (small numbers).
 """
 
+REDIRECT_HANDLE: Final = 0x4E52
+"""The handle of a redirect with a BPF classifier. Without one, the kernel would choose `tc.SHARED_HANDLE`."""
+
 LIMITER_PREFERENCE: Final = 0xFE53
 """The preference of a limiter's redirect. u32 would list filters of one preference under both hooks of a clsact."""
 
@@ -102,7 +105,7 @@ INNER: Final = frozenset({TOTAL, *LEVELS.values()})
 FIRST_POD: Final = 0x1000
 LAST_POD: Final = 0xFFFE
 TRANSIENT: Final = 0xFFFF
-"""A class that exists only within one batch of writes (`netqos_tc.kernel.token_debt`)."""
+"""A class that exists only within one batch of writes (`netqos_tc.kernel.tc.htb.reset_leaf`)."""
 
 PARENT_ROOT: Final = 0xFFFFFFFF
 """TC_H_ROOT: the parent of a root qdisc, and in dumps also of a top-level class."""

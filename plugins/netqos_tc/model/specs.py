@@ -79,6 +79,7 @@ class RedirectSpec:
     - `uses_bpf_classifier`: a BPF classifier redirects only packets with an ingress classid; otherwise u32
     redirects all.
     - `is_marked`: the action carries netqos's cookie.
+    - `has_shared_handle`: the filter has the handle 1 (`netqos.linux.traffic_control.tc.SHARED_HANDLE`).
     """
 
     target: int
@@ -86,6 +87,7 @@ class RedirectSpec:
     more: int = 0
     uses_bpf_classifier: bool = False
     is_marked: bool = True
+    has_shared_handle: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,13 +96,14 @@ class LimiterSpec:
 
     For egress, the tbf is on an IFB. `is_connected` then means that the IFB is up and that packets are redirected to
     it, and `uses_bpf_classifier` that the redirect stops when the IFB is deleted. `owns_hook` is as in
-    `ProgramSpec`.
+    `ProgramSpec`, and `is_stuck` as in `LeafQueueSpec`.
     """
 
     rate: int = 0
     buffer: int = 0
     limit: int = 0
     is_connected: bool = True
+    is_stuck: bool = False
     uses_bpf_classifier: bool = field(default=False, compare=False)
     owns_hook: bool = field(default=False, compare=False)
 
@@ -150,12 +153,14 @@ class LeafQueueSpec:
 
     The `tbf` does not shape; it only splits GSO packets larger than `split_bytes`. With `fair`, it queues them in
     an fq_codel child instead of its own FIFO. A qdisc of any other kind is observed with its limit, or 0.
+    `is_stuck` means that it holds packets but has stopped sending (`netqos_tc.diagnostics.stuck_queues`).
     """
 
     kind: str = BFIFO
     limit: int
     fair: FqCodelSpec | None = None
     split_bytes: int = 0
+    is_stuck: bool = False
 
     @property
     def has_child(self) -> bool:

@@ -36,7 +36,7 @@ from netqos_tc.model.keys import (
     TableKey,
 )
 from netqos_tc.model.observed import TcObserved
-from netqos_tc.model.specs import ClassSpec, EdgeSpec, Spec
+from netqos_tc.model.specs import ClassSpec, EdgeSpec, LeafQueueSpec, Spec
 from netqos_tc.plan import order
 from netqos_tc.plan.deferral import Unlisted, lost_elements, without_higher_rates
 from netqos_tc.plan.impact import NODE_LEAVES
@@ -72,8 +72,9 @@ def operations(
 ) -> tuple[Operation, ...]:
     """Return the ordered operations from `observed` to `desired`.
 
-    Without `complete`, the plan only adds, with three exceptions: a damaged table is repaired, a workload's ceiling
-    follows its known limit, and an address that moved to another workload is mapped to that workload's class.
+    Without `complete`, the plan only adds, with three exceptions: a damaged table or a stuck queue is repaired, a
+    workload's ceiling follows its known limit, and an address that moved to another workload is mapped to that
+    workload's class.
 
     Pass `unlisted` if the policy is known and only these pods are missing: then every change is made that spares
     them.
@@ -102,6 +103,8 @@ def _is_safe_when_incomplete(edit: Edit) -> bool:
         is_workload = edit.key.minor not in handles.kind_on(edit.key.ifindex).fixed
         is_in_place = (before.parent, before.prio) == (after.parent, after.prio)
         return is_workload and is_in_place and before.rate >= after.rate
+    if isinstance(before, LeafQueueSpec) and before.is_stuck:
+        return after is not None
     if isinstance(before, EdgeSpec) and isinstance(after, EdgeSpec):
         return not lost_elements(before, after)
     return isinstance(edit.key, TableKey | ElementKey | LimiterKey) and after is not None

@@ -35,6 +35,7 @@ from netqos_tc.model.specs import (
     EdgeSpec,
     ElementSpec,
     FilterSpec,
+    LeafQueueSpec,
     LimiterSpec,
     LinkSpec,
     RedirectSpec,
@@ -154,6 +155,7 @@ def is_vital(key: Key, before: Spec | None, after: Spec | None) -> bool:
             (LinkKey(), _, LinkSpec())
             | (RedirectKey(), RedirectSpec(), RedirectSpec())
             | (LimiterKey(), LimiterSpec(is_connected=False), _)
+            | (_, LimiterSpec(is_stuck=True) | LeafQueueSpec(is_stuck=True), _)
         ):
             return True
         case ClassKey(minor=minor), _, _:

@@ -162,9 +162,11 @@ def _spec(limit_bps: int, mtu: int, options: LimiterOptions, *, burst_bytes: int
     split_bytes = (
         None if burst_bytes else queue_lengths.split_queue_bytes(limit_bps, target_ms=target_ms, mtu=mtu)
     )
+    bucket_bytes = params.leaf_cburst(limit_bps, mtu=mtu) + burst_bytes
+    largest_bucket_bytes = params.burst_bytes(params.MAX_TICKS, rate)
     return LimiterSpec(
         rate=rate,
-        buffer=params.burst_ticks(params.leaf_cburst(limit_bps, mtu=mtu) + burst_bytes, rate),
+        buffer=params.burst_ticks(min(bucket_bytes, largest_bucket_bytes), rate),
         limit=split_bytes or queue_lengths.queue_bytes(limit_bps, target_ms=target_ms, mtu=mtu),
         uses_bpf_classifier=options.has_bpf_classifier,
     )

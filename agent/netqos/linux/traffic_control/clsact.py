@@ -19,7 +19,7 @@ from netqos.linux.traffic_control.qdiscs import dump_qdiscs
 
 _DIRECT_ACTION: Final = 1
 _NEW: Final = netlink.CREATE | netlink.EXCLUSIVE
-_FIRST_HANDLE: Final = 0x4E51  # other agents assume that handle 1 is theirs
+_FIRST_HANDLE: Final = 0x4E51  # see `tc.SHARED_HANDLE`
 
 
 class _DirectActionOptions(nla):  # type: ignore[misc]  # pyroute2 has no types

@@ -28,6 +28,12 @@ MANAGED_CLSACT_COOKIE: Final = b"netqos+hook"
 """A qdisc cannot carry a mark, so filters record that netqos created their clsact qdisc: one without an action by this
 suffix of its name, a redirect by this cookie of its action."""
 
+SHARED_HANDLE: Final = 1
+"""The handle that the kernel gives the first BPF filter of a preference, and that no filter of netqos may have.
+
+AWS's network policy agent takes any filter with this handle for its own, whatever its preference.
+"""
+
 COUNTING_NAME: Final = "netqos_count"
 COUNTING_HANDLE: Final = 0x4EC0
 WINDOWS_HANDLE: Final = 0x4EC1

@@ -19,7 +19,7 @@ from netqos.linux.traffic_control.tc import Counters, Filter, Qdisc
 from netqos.linux.traffic_control.tc_requests import filter_info, request
 from netqos_tc.kernel.tc import uapi
 from netqos_tc.kernel.tc.messages import HtbOptions, U32Key, U32Options
-from netqos_tc.model.handles import INNER, PARENT_ROOT, class_id, kind_on, major_of, minor_of
+from netqos_tc.model.handles import INNER, PARENT_ROOT, TRANSIENT, class_id, kind_on, major_of, minor_of
 from netqos_tc.model.keys import FilterKey
 from netqos_tc.model.specs import ClassSpec, FilterSpec, RootSpec, U32Match
 
@@ -92,6 +92,18 @@ def htb_options(spec: ClassSpec) -> bytes:
 def delete_class(ifindex: int, minor: int) -> Request:
     """Delete a class and its leaf qdisc."""
     return request(rtnl.RTM_DELTCLASS, 0, ifindex, handle=class_id(minor, ifindex))
+
+
+def reset_leaf(ifindex: int, minor: int) -> list[Request]:
+    """Fill a leaf's buckets and delete its qdisc, by giving it a child for a few microseconds.
+
+    The kernel fills the buckets only when it creates a class, or when the class loses its last child
+    (htb_parent_to_leaf in net/sched/sch_htb.c).
+    """
+    child = ClassSpec(
+        parent=class_id(minor, ifindex), rate=1, ceil=1, buffer=1, cbuffer=1, prio=0, quantum=None
+    )
+    return [make_class(ifindex, TRANSIENT, child), delete_class(ifindex, TRANSIENT)]
 
 
 def make_filter(ifindex: int, preference: int, spec: FilterSpec) -> Request:

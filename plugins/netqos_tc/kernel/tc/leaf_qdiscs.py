@@ -2,7 +2,8 @@
 
 A tbf is used only because it splits GSO packets that exceed its burst (tbf_segment in net/sched/sch_tbf.c). Its rate
 refills the bucket in one nanosecond, so it never delays a packet. The kernel reports a burst as a time in ticks of
-64 ns, here 0, so the burst is read back from the rate.
+64 ns, here 0, so the burst is read back from the rate. A tbf never sends a packet that exceeds its burst, and keeps its
+packets when it is changed. So a smaller burst needs a new qdisc, or one queued packet would block the leaf for good.
 
 fq_codel's flow count is fixed at creation (fq_codel_change in net/sched/sch_fq_codel.c). A change therefore omits it,
 and a different count needs a new qdisc. fq_codel stores times in units of 1.024 us and reports them rounded down, so
@@ -23,7 +24,7 @@ from netqos.linux.netlink import Request, attributes, build, each_attribute, enc
 from netqos.linux.traffic_control.qdiscs import codel_ticks, make_qdisc
 from netqos.linux.traffic_control.tc import Qdisc
 from netqos_tc.htb.queue_lengths import codel_us
-from netqos_tc.kernel.tc import uapi
+from netqos_tc.kernel.tc import htb, uapi
 from netqos_tc.kernel.tc.messages import FifoOptions, TbfOptions
 from netqos_tc.model.handles import class_id
 from netqos_tc.model.specs import FQ_CODEL, TBF, FqCodelSpec, LeafQueueSpec
@@ -48,17 +49,22 @@ _REFILLS_PER_S: Final = 10**9
 
 def requests(ifindex: int, minor: int, before: object, after: LeafQueueSpec) -> list[Request]:
     """Build the requests that set a leaf qdisc, without its child. The same kind is changed in place if possible."""
-    if _keeps_fq_codel(before, after):
+    if _changes_in_place(before, after):
         return [make(ifindex, minor, after, is_new=False)]
-    # Neither the flow count can change, nor can a tbf get its FIFO back. A bfifo in between forces a new qdisc.
-    if isinstance(before, LeafQueueSpec) and before.kind == after.kind and before.fair is not None:
-        return [make(ifindex, minor, LeafQueueSpec(limit=after.limit)), make(ifindex, minor, after)]
-    return [make(ifindex, minor, after)]
+    creation = make(ifindex, minor, after)
+    if not isinstance(before, LeafQueueSpec):
+        return [creation]
+    if before.is_stuck:
+        return [*htb.reset_leaf(ifindex, minor), creation]
+    # Neither can the flow count change, nor can a tbf get its FIFO back. A bfifo in between forces a new qdisc.
+    if before.kind == after.kind and (before.fair is not None or after.split_bytes < before.split_bytes):
+        return [make(ifindex, minor, LeafQueueSpec(limit=after.limit)), creation]
+    return [creation]
 
 
 def make_child(tbf: Qdisc, before: object, after: LeafQueueSpec) -> Request:
     """Set the fq_codel below a tbf, after the `requests` for the same change."""
-    encoded = options(replace(after, kind=FQ_CODEL), is_new=not _keeps_fq_codel(before, after))
+    encoded = options(replace(after, kind=FQ_CODEL), is_new=not _changes_in_place(before, after))
     return make_qdisc(tbf.device, parent=child_parent(tbf), handle=0, kind=FQ_CODEL, options=encoded)
 
 
@@ -67,10 +73,11 @@ def child_parent(tbf: Qdisc) -> int:
     return tbf.handle | 1
 
 
-def _keeps_fq_codel(before: object, after: LeafQueueSpec) -> bool:
-    if not isinstance(before, LeafQueueSpec) or before.fair is None or after.fair is None:
+def _changes_in_place(before: object, after: LeafQueueSpec) -> bool:
+    if not isinstance(before, LeafQueueSpec) or before.is_stuck or before.kind != after.kind:
         return False
-    return before.kind == after.kind and before.fair.flows == after.fair.flows
+    flows_before, flows_after = (0 if spec.fair is None else spec.fair.flows for spec in (before, after))
+    return flows_before == flows_after and before.split_bytes <= after.split_bytes
 
 
 def make(ifindex: int, minor: int, spec: LeafQueueSpec, *, is_new: bool = True) -> Request:

@@ -16,6 +16,7 @@ from netqos.linux.traffic_control.clsact import Clsact
 from netqos.linux.traffic_control.qdiscs import delete_root, make_qdisc
 from netqos.linux.traffic_control.tc import Qdisc
 from netqos.model.levels import Direction
+from netqos_tc.htb.params import TICK_NS, burst_bytes, burst_ticks
 from netqos_tc.kernel.tc import bpf_classifier, redirect, uapi
 from netqos_tc.kernel.tc.messages import TbfOptions
 from netqos_tc.model import handles
@@ -27,6 +28,7 @@ _TBF_QOPT: Final = struct.Struct("=20xIII4x")
 """The peak rate, limit and buffer in struct tc_tbf_qopt."""
 
 _MAX_U32: Final = 2**32 - 1
+_SLOW_BYTES_PER_S: Final = 125_000
 _ABSENT: Final = frozenset({errno.ENOENT, errno.ENODEV})
 
 
@@ -68,7 +70,9 @@ class LimiterWriter:
         is_connected = key.direction is Direction.RX or (before is not None and before.is_connected)
         if not is_connected:
             await self._make_ifb(key.ifindex)
-        await self._send([_make_tbf(handles.limiter_device(key.ifindex, key.direction), after)])
+        device = handles.limiter_device(key.ifindex, key.direction)
+        deletion = [delete_root(device)] if before is not None and _needs_new_tbf(before, after) else []
+        await self._send([*deletion, _make_tbf(device, after)])
         if not is_connected:
             await self._connect(key.ifindex, after)
 
@@ -136,6 +140,12 @@ class LimiterWriter:
                 raise OSError(failure.code, failure.message)
 
 
+def _needs_new_tbf(before: LimiterSpec, after: LimiterSpec) -> bool:
+    """A changed tbf keeps its packets, but never sends one that exceeds its bucket. So the bucket must not shrink."""
+    bucket_before, bucket_after = (burst_bytes(spec.buffer, spec.rate) for spec in (before, after))
+    return before.is_stuck or bucket_after < bucket_before
+
+
 def _is_own_ifb(link: Link) -> bool:
     """Recognize a limiter's IFB by its index together with its name or, after a rename, its alias."""
     device = link.index - handles.LIMITER_IFB_BASE
@@ -150,11 +160,27 @@ def _make_tbf(ifindex: int, spec: LimiterSpec) -> Request:
         "limit": spec.limit,
         "buffer": spec.buffer,
     }
-    options = encode(build(TbfOptions, TCA_TBF_PARMS=parameters, TCA_TBF_RATE64=spec.rate))
+    bucket = burst_bytes(spec.buffer, spec.rate) if _has_bucket_in_bytes(spec) else None
+    options = encode(
+        build(TbfOptions, TCA_TBF_PARMS=parameters, TCA_TBF_RATE64=spec.rate, TCA_TBF_BURST=bucket)
+    )
     return make_qdisc(ifindex, parent=tc.ROOT, handle=handles.LIMITER_ROOT, kind=TBF, options=options)
 
 
 def _read_tbf(qdisc: Qdisc) -> LimiterSpec:
     """Decode a tbf. One with a peak rate, which netqos never sets, gets the rate 0 so that it is repaired."""
     peak_rate, limit, buffer = _TBF_QOPT.unpack_from(attributes(qdisc.options)[_TBF_PARMS])
-    return LimiterSpec(rate=0 if peak_rate else qdisc.rate_bps // 8, buffer=buffer, limit=limit)
+    spec = LimiterSpec(rate=0 if peak_rate else qdisc.rate_bps // 8, buffer=buffer, limit=limit)
+    if not _has_bucket_in_bytes(spec):
+        return spec
+    bucket = round(buffer * TICK_NS * spec.rate / 10**9)  # the kernel's conversion to ticks is not exact
+    return replace(spec, buffer=burst_ticks(bucket, spec.rate))
+
+
+def _has_bucket_in_bytes(spec: LimiterSpec) -> bool:
+    """Check whether a tbf is so slow that its bucket cannot be given as a time.
+
+    The kernel then takes at most 4.3 s of the rate as the largest packet (tbf_change in net/sched/sch_tbf.c). At
+    2 kbit/s, it would drop every full frame.
+    """
+    return 0 < spec.rate < _SLOW_BYTES_PER_S and spec.buffer * TICK_NS > _MAX_U32

@@ -27,7 +27,7 @@ from netqos.linux.traffic_control import tc, tc_requests
 from netqos.linux.traffic_control.tc import MANAGED_CLSACT_COOKIE, Filter
 from netqos_tc.kernel.tc import htb, uapi
 from netqos_tc.kernel.tc.messages import ActionMessage, BpfOptions, U32Options
-from netqos_tc.model.handles import IFB_INDEX, LIMITER_PREFERENCE, MARK, REDIRECT_PREFERENCE
+from netqos_tc.model.handles import IFB_INDEX, LIMITER_PREFERENCE, MARK, REDIRECT_HANDLE, REDIRECT_PREFERENCE
 from netqos_tc.model.specs import LinkSpec, RedirectSpec, U32Match
 
 # Both are keyed by whether netqos created the clsact qdisc.
@@ -115,6 +115,7 @@ def _make_filter(ifindex: int, hook: str, spec: RedirectSpec, options: bytes) ->
         rtnl.RTM_NEWTFILTER,
         netlink.CREATE | netlink.EXCLUSIVE,
         ifindex,
+        handle=REDIRECT_HANDLE if spec.uses_bpf_classifier else 0,
         parent=tc.HOOKS[hook],
         info=tc_requests.filter_info(_PREFERENCES[hook], tc.ALL_PROTOCOLS),
         kind="bpf" if spec.uses_bpf_classifier else "u32",
@@ -161,6 +162,7 @@ def read_redirect(entries: Iterable[Filter]) -> RedirectSpec | None:
         more=len(filters) - 1,
         is_marked=not cookies.isdisjoint(_COOKIES.values()),
         owns_hook=_COOKIES[True] in cookies,
+        has_shared_handle=filters[0].handle == tc.SHARED_HANDLE,
     )
 
 
