@@ -72,10 +72,7 @@ async def read(
         specs |= _entries(datapath)
         specs |= {SiblingKey(address): slot for address, (slot, _is_seen) in siblings.items()}
     for key, attachment in attached:
-        # A tcx link can always be moved to the front; a filter cannot pass another with preference 1.
-        is_placed = (attachment.kind == "tcx") == uses_tcx and (
-            attachment.is_first or attachment.kind == "clsact"
-        )
+        is_placed = (attachment.kind == "tcx") == uses_tcx and not attachment.can_advance
         specs[key] = attachment.is_current and is_placed and key not in specs
     managed = frozenset(attachment.program_id for _key, attachment in attached)
     overlays = [ifindex for ifindex, device in network.devices.items() if device.kind in OVERLAY_KINDS]

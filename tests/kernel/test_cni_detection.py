@@ -214,3 +214,30 @@ def test_ciliums_bandwidth_manager_is_detected_with_fq(node: ShapedNode, kind: s
     with foreign.cilium(node.rig, kind, "egress", node.rig.uplink, uses_map=THROTTLE_MAP):
         held = cni_limits.detect_cni_limits(scan(node.rig), [node.ifindex])
     assert held.of_all.tx.startswith("cil_to_netdev")
+
+
+@pytest.mark.kernel("clsact", "cls-bpf")
+@pytest.mark.parametrize(
+    ("hook", "words", "ends_hook"),
+    [
+        ("egress", ["bpf", "da", "bytecode", "1,6 0 0 0,"], True),
+        ("egress", ["u32", "match", "u32", "0", "0", "flowid", "1:1"], True),
+        ("egress", ["bpf", "da", *foreign.PASS_ALL.split(" ", 1)], False),
+        ("egress", ["u32", "match", "ip", "dport", "53", "0xffff", "flowid", "1:1"], False),
+        ("ingress", ["bpf", "da", "bytecode", "1,6 0 0 0,"], False),
+    ],
+)
+async def test_a_filter_that_may_end_a_pods_egress_hook_is_found_at_once_and_remembered(
+    node, hook, words, ends_hook
+):
+    link = node.rig.pod("web").link
+    await node.backend.probe()
+    await node.apply_state(node.both(node.pod("web")))
+    with node.rig.node.entered(), closing(CoexistenceScanner()) as scanner:
+        for scan_number in range(3):  # until the device is stable
+            assert not (await scanner.poll(now_s=scan_number * RECHECK_S)).egress_filter
+        node.tc("filter", "add", "dev", link, hook, "protocol", "all", "pref", "1", *words)
+        assert (link in (await scanner.poll(now_s=2 * RECHECK_S + 1)).egress_filter) == ends_hook
+
+        node.rig.remove_pod("web")
+        assert (link in (await scanner.poll(now_s=10 * RECHECK_S)).egress_filter) == ends_hook

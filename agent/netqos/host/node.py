@@ -55,6 +55,7 @@ class NodeSurvey:
             held=held,
             routing=links.routing,
             pod_network=links.pod_network,
+            egress_filter=seen.egress_filter,
             tunnels=tuple(
                 replace(tunnel, egress_program=bypass.egress_program(seen, tunnel.index))
                 for tunnel in links.tunnels

@@ -299,7 +299,8 @@ class NodeFacts:
     """The observed state of the node. `bandwidth_annotation` is the unparsed value of the Node's annotation.
 
     `critical_cgroups` lists (path, id) for sshd, the kubelet, the container runtime and netqosd. `pod_network` names
-    the software that forwards pod traffic past nftables, if there is any. `labels` is None while no Node is known.
+    the software that forwards pod traffic past nftables, if there is any. `egress_filter` describes a foreign filter
+    on the egress hook of a pod's device, if there was any. `labels` is None while no Node is known.
     """
 
     name: str
@@ -312,6 +313,7 @@ class NodeFacts:
     routing: tuple[RoutedRule, ...] = ()
     tunnels: tuple[Tunnel, ...] = ()
     pod_network: str = ""
+    egress_filter: str = ""
     findings: tuple[Finding, ...] = ()
 
 

@@ -35,7 +35,7 @@ from netqos.model.levels import Direction
 from netqos.model.mode import ModeLabel
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
-from netqos.runtime.backends.choice import TERWAY, Choice
+from netqos.runtime.backends.choice import TERWAY, Choice, why_pods_need_ebpf
 from netqos.runtime.backends.registry import BackendSet
 from netqos.runtime.backends.runner import BackendRunner
 from netqos.runtime.backends.standby import Standby
@@ -271,6 +271,7 @@ class Reconciler:
 
     async def _select_backends(self) -> tuple[str, ...]:
         slo = self.inputs.slo.value
+        node = self.inputs.node.value
         # An earlier switch would drop the limits of the pods not yet listed, and the Node's label may say observe.
         may_switch = (
             self.inputs.delivered.value is Completeness.ALL and self.inputs.mode_label.value is not None
@@ -279,7 +280,7 @@ class Reconciler:
             self.inputs.settings.value,
             self._compose().desired,
             of_slo=slo.backends if slo is not None else None,
-            pod_network=self.inputs.node.value.pod_network,
+            ebpf_reason=why_pods_need_ebpf(node.pod_network, node.egress_filter),
             may_switch=may_switch,
             is_enforcing=self.mode.is_enforcing,
             now_s=self._clock.monotonic(),

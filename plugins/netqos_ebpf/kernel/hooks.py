@@ -15,7 +15,12 @@ from netqos.linux import bpf, namespaces
 from netqos.linux.ebpf import tcx
 from netqos.linux.ebpf.syscall import Descriptor, attempting, missing_capabilities
 from netqos.linux.traffic_control import tc
-from netqos.linux.traffic_control.clsact import Clsact, IngressQdiscInTheWay, program_name
+from netqos.linux.traffic_control.clsact import (
+    Clsact,
+    IngressQdiscInTheWay,
+    earliest_preference,
+    program_name,
+)
 from netqos_ebpf.kernel.errors import DeviceGone, HookUnavailable, KernelError, MissingCapabilities
 from netqos_ebpf.kernel.pins import Pins, inodes
 from netqos_ebpf.kernel.values import Attachment, Program
@@ -143,17 +148,29 @@ class Hooks:
         order = bpf.attached(ifindex, program.hook)
         if program_id not in order:
             return None
-        return self._attachment(ifindex, program, "tcx", program_id, is_first=order[0] == program_id)
+        is_first = order[0] == program_id
+        return self._attachment(
+            ifindex, program, "tcx", program_id, is_first=is_first, can_advance=not is_first
+        )
 
     async def _filters(self, clsact: Clsact, ifindex: int, hook: str) -> list[Attachment]:
         attachments = []
-        for position, tc_filter in enumerate(await clsact.filters(ifindex, hook)):
+        filters = await clsact.filters(ifindex, hook)
+        for position, tc_filter in enumerate(filters):
             program = _PROGRAMS.get(program_name(tc_filter))
             if program is not None and program.hook == hook:
                 # tcx programs run before filters.
                 is_first = position == 0 and not bpf.attached(ifindex, hook)
+                can_advance = position > 0 and earliest_preference(filters) <= filters[0].preference
                 attachments.append(
-                    self._attachment(ifindex, program, "clsact", tc_filter.program_id, is_first=is_first)
+                    self._attachment(
+                        ifindex,
+                        program,
+                        "clsact",
+                        tc_filter.program_id,
+                        is_first=is_first,
+                        can_advance=can_advance,
+                    )
                 )
         return attachments
 
@@ -165,6 +182,7 @@ class Hooks:
         program_id: int,
         *,
         is_first: bool,
+        can_advance: bool = False,
     ) -> Attachment:
         current = self._programs.get(program.value)
         return Attachment(
@@ -172,6 +190,7 @@ class Hooks:
             program=program,
             kind=kind,
             is_first=is_first,
+            can_advance=can_advance,
             is_current=current is not None and current.id == program_id,
             program_id=program_id,
         )

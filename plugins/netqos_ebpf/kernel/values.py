@@ -171,12 +171,16 @@ class Lending:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Attachment:
-    """A managed program on a device. `is_current` is False if it belongs to another build or uses other maps."""
+    """A managed program on a device. `is_current` is False if it belongs to another build or uses other maps.
+
+    It `can_advance` if attaching it again would put it before a program or filter that now runs earlier.
+    """
 
     ifindex: int
     program: Program
     kind: Literal["tcx", "clsact"]
     is_first: bool
+    can_advance: bool
     is_current: bool
     program_id: int
 

@@ -314,7 +314,7 @@ def _shared_hook_finding(observed: TcObserved, device: int, hook: Hook) -> Findi
         observed.device_name(device),
         f"foreign egress filters (preference {preferences}) run before the IFB redirect; packets that they accept or "
         "redirect are not shaped",
-        hint="compare the counters of the workload's ingress class with the traffic it receives (netqosctl explain)",
+        hint="use the ebpf backend, which runs before those filters: leave `backends` unset, and grant its rights",
     )
 
 

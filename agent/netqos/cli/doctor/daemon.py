@@ -12,6 +12,7 @@ import netqos
 from netqos.backend import Backend, Capabilities
 from netqos.cli.arguments import CONFIG
 from netqos.cli.client import InputRejected, Problem, StatusClient
+from netqos.cli.doctor import network
 from netqos.cli.doctor.check import Check, fail, from_findings, ok, warn
 from netqos.cli.local import NoSuchFile, all_backends, load_settings, load_settings_or_last_good
 from netqos.cli.output.format import count
@@ -28,7 +29,7 @@ from netqos.model.finding_codes import SHAPING_BYPASSED, effect_of
 from netqos.model.health import error
 from netqos.model.inputs import NodeFacts
 from netqos.model.levels import Direction, PerDirection, PerLevel
-from netqos.runtime.backends.choice import BECAUSE, EBPF, Probe, Verdict, choose
+from netqos.runtime.backends.choice import BECAUSE, EBPF, Probe, Verdict, choose, why_pods_need_ebpf
 from netqos.runtime.backends.first_choice import assess
 from netqos.runtime.backends.registry import NAME, build_backends, load_first_choice
 from netqos.runtime.backends.runner import PROBE_DEADLINE_S
@@ -183,9 +184,10 @@ def backend_choice(
         return Capabilities(available=False, findings=tuple(findings))
 
     verdict = None
-    if AUTO_BACKEND in settings.backends and not links.pod_network:
+    ebpf_reason = why_pods_need_ebpf(links.pod_network, network.egress_filter(links))
+    if AUTO_BACKEND in settings.backends and not ebpf_reason:
         verdict = _daemons_verdict(client) or _local_verdict(settings, links, probe)
-    choice = asyncio.run(choose(settings.backends, links.pod_network, probe, verdict=verdict))
+    choice = asyncio.run(choose(settings.backends, ebpf_reason, probe, verdict=verdict))
     checks = [ok("backends", f"auto chooses {choice.reason}")] if choice.reason else []
     return [*checks, *from_findings("backends", choice.findings)], choice.names
 

@@ -119,9 +119,17 @@ def neighbours(links: LinkReport, *, sees_redirects: bool = False) -> list[Check
     return from_findings(name, findings)
 
 
-def _scan() -> ScanResult:
+def egress_filter(links: LinkReport) -> str:
+    """Describe a foreign filter on the egress hook of a pod's device. `neighbours` reports a scan that fails."""
+    try:
+        return _scan([uplink.index for uplink in links.uplinks]).egress_filter
+    except OSError:
+        return ""
+
+
+def _scan(uplinks: Sequence[int] = ()) -> ScanResult:
     with closing(CoexistenceScanner()) as scanner:
-        return scanner.read(now_s=time.monotonic())
+        return scanner.read(now_s=time.monotonic(), uplinks=uplinks)
 
 
 def rp_filter(host: Host) -> list[Check]:

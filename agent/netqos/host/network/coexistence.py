@@ -4,7 +4,9 @@
 
 Listing the filters of a pod's device takes two dumps, too many for hundreds of pods in every scan. A pod's device is
 stable once two consecutive scans found it unchanged and without a limiter. While its link and qdiscs stay the same, its
-filters are listed in one of `SCANS_PER_CYCLE` scans, so a program added later is found within a minute.
+filters are listed in one of `SCANS_PER_CYCLE` scans, so a program added later is found within a minute. The first
+foreign filter on a pod's egress hook cannot wait that long, because it decides the backend. Its notification starts a
+scan.
 """
 
 from __future__ import annotations
@@ -13,9 +15,12 @@ import contextlib
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
+from pyroute2.netlink import rtnl
+
 from netqos.host.blocking import run_blocking
 from netqos.linux import bpf
 from netqos.linux.bpf import Program
+from netqos.linux.monitor import Subscription, is_type
 from netqos.linux.network.link_kinds import POD_KINDS
 from netqos.linux.network.links import Link
 from netqos.linux.network.peer_addresses import PeerAddresses
@@ -34,6 +39,9 @@ MANAGED_MAJORS = frozenset({0x4E51, 0x4E52, 0x4E54})
 """The qdisc majors of the HTB trees and limiters that netqos manages."""
 
 CALICO_IFB_PREFIX = "bwcali"
+
+_RTNLGRP_TC = 4
+_NO_NEW_FILTER = ((replace(is_type(rtnl.RTM_NEWTFILTER), is_equal=False),),)
 
 _PLUGIN_HTB_HANDLE = 0x10000
 _PLUGIN_SHAPED_CLASS = 0x10030
@@ -83,13 +91,15 @@ class ScanResult:
     """The result of a scan.
 
     `devices` omits bare devices. `behind` maps an ifindex to the addresses reached through it, and is empty unless some
-    device has a limiter.
+    device has a limiter. `egress_filter` describes the first foreign filter that was seen to be able to end the egress
+    hook of a pod's device. It stays set, so that a moment without such pods does not switch the backend.
     """
 
     devices: Mapping[int, Device] = field(default_factory=dict)
     flowtables: tuple[Flowtable, ...] = ()
     programs: Mapping[int, Program] = field(default_factory=dict)
     behind: Mapping[int, frozenset[str]] = field(default_factory=dict)
+    egress_filter: str = ""
 
 
 EMPTY_SCAN = ScanResult()
@@ -108,7 +118,10 @@ class CoexistenceScanner:
 
     def __init__(self) -> None:
         """Open the netlink sockets. Raises OSError on failure."""
-        self._reader = NetworkReader()
+        with contextlib.ExitStack() as on_error:
+            self._reader = on_error.enter_context(contextlib.closing(NetworkReader()))
+            self._new_filters = Subscription([_RTNLGRP_TC], ignore=_NO_NEW_FILTER)
+            on_error.pop_all()
         self._scanned_s = float("-inf")
         self._result = EMPTY_SCAN
         self._cache: dict[int, _CachedDevice] = {}
@@ -120,7 +133,8 @@ class CoexistenceScanner:
 
         The ifindexes in `uplinks` are never treated as pod devices.
         """
-        if now_s - self._scanned_s >= RECHECK_S:
+        has_new_filter = not self._result.egress_filter and self._forget_devices_with_new_filters()
+        if has_new_filter or now_s - self._scanned_s >= RECHECK_S:
             self._scanned_s = now_s
             with contextlib.suppress(*READ_ERRORS):
                 self._result = await self._scan(uplinks)
@@ -133,7 +147,21 @@ class CoexistenceScanner:
     def close(self) -> None:
         """Close the sockets."""
         self._reader.close()
+        self._new_filters.close()
         self._peers.close()
+
+    def _forget_devices_with_new_filters(self) -> bool:
+        """Return whether another process has added a filter that may end an egress hook, since the last call."""
+        devices = {
+            tc.TCMSG.unpack_from(body)[1]
+            for kind, body in self._new_filters.drain()
+            if kind == rtnl.RTM_NEWTFILTER
+            and tc.TCMSG.unpack_from(body)[3] == tc.HOOKS["egress"]
+            and _hides_later_filters(tc.decode_filter(body))
+        }
+        for index in devices:
+            self._cache.pop(index, None)
+        return bool(devices)
 
     async def _addresses_by_device(self, uplinks: Collection[int]) -> dict[int, frozenset[str]]:
         links = {index: cached.link for index, cached in self._cache.items()}
@@ -166,6 +194,7 @@ class CoexistenceScanner:
             flowtables=tuple(await self._reader.flowtables()),
             programs={program_id: bpf.program(program_id) for program_id in program_ids},
             behind=await self._addresses_by_device(uplinks) if _has_limiter(devices.values()) else {},
+            egress_filter=self._result.egress_filter or _foreign_egress_filter(devices.values(), uplinks),
         )
 
     async def _refresh(self, link: Link, qdiscs: list[Qdisc], *, is_uplink: bool) -> _CachedDevice:
@@ -208,6 +237,22 @@ class CoexistenceScanner:
             for hook in hooks
             for tc_filter in await self._reader.filters(device, hook)
         ]
+
+
+def _foreign_egress_filter(devices: Iterable[Device], uplinks: Collection[int]) -> str:
+    """Describe a foreign filter that may end the egress hook of a pod's device, or return "" if there is none.
+
+    tcx programs do not count. Without CAP_SYS_ADMIN, their names cannot be read to tell them from those of netqos.
+    """
+    for device in devices:
+        for hooked in device.hooked if device.kind in POD_KINDS and device.index not in uplinks else ():
+            if (hooked.hook, hooked.by) == ("egress", "clsact") and _hides_later_filters(hooked.filter):
+                return f"{hooked.filter.program or hooked.filter.kind} on {device.name}"
+    return ""
+
+
+def _hides_later_filters(tc_filter: Filter) -> bool:
+    return tc_filter.sees_packets and tc_filter.may_end_hook_for_all and not tc_filter.is_managed
 
 
 def _has_limiter(devices: Iterable[Device]) -> bool:

@@ -40,6 +40,19 @@ def program_name(entry: tc.Filter) -> str:
     return "" if entry.chain else entry.program.removesuffix(tc.MANAGED_CLSACT_SUFFIX)
 
 
+def earliest_preference(filters: Iterable[tc.Filter]) -> int:
+    """Return the lowest preference that a new program can have beside a hook's filters.
+
+    Filters of one preference must have the same kind and protocol. Among them, the newest runs first.
+    """
+    taken = {
+        tc_filter.preference
+        for tc_filter in filters
+        if tc_filter.chain == 0 and (tc_filter.kind, tc_filter.protocol) != ("bpf", tc.ALL_PROTOCOLS)
+    }
+    return next(candidate for candidate in itertools.count(1) if candidate not in taken)
+
+
 def _free_handle(filters: Iterable[tc.Filter]) -> int:
     taken = {tc_filter.handle for tc_filter in filters}
     return next(candidate for candidate in itertools.count(_FIRST_HANDLE) if candidate not in taken)
@@ -111,13 +124,7 @@ class Clsact:
         added_qdisc = await self.ensure_qdisc(ifindex, hook) or owns_qdisc
         filters = [tc_filter for tc_filter in await self.filters(ifindex, hook) if tc_filter.chain == 0]
         own = [tc_filter for tc_filter in filters if program_name(tc_filter) == name]
-        # Filters of one preference must have the same kind and protocol. Among them, the newest runs first.
-        taken = {
-            tc_filter.preference
-            for tc_filter in filters
-            if (tc_filter.kind, tc_filter.protocol) != ("bpf", tc.ALL_PROTOCOLS)
-        }
-        preference = next(candidate for candidate in itertools.count(1) if candidate not in taken)
+        preference = earliest_preference(filters)
         leader = next((tc_filter for tc_filter in filters if tc_filter.preference == preference), None)
         if leader is not None and leader in own:
             own.remove(leader)

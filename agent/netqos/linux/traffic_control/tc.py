@@ -54,6 +54,12 @@ _RATE_OFFSET = 8
 _BUFFER_OFFSETS: Final = {"tbf": (28,), "htb": (24, 28)}  # in struct tc_tbf_qopt and tc_htb_opt
 _TICK_S = 64e-9
 _TCA_RATE64: Final = {"tbf": 4, "htb": 6}
+_U32_SEL_BYTES = 16  # struct tc_u32_sel, which its keys follow
+_U32_KEY_MASK: Final = struct.Struct("=I12x")
+_TCA_BPF_OPS = 5
+_RETURN_UNSPEC: Final = struct.pack(
+    "=HBBi", 0x06, 0, 0, -1
+)  # the classic BPF program that continues the hook
 _TCA_BPF_NAME = 7
 _TCA_BPF_ID = 11
 _TCA_ACTIONS: Final = {
@@ -174,6 +180,25 @@ class Filter:
     def sees_packets(self) -> bool:
         """False for the entries that only head a preference, and for u32 hash tables."""
         return bool(self.options) and (self.kind != "u32" or TCA_U32_SEL in self.options)
+
+    @property
+    def may_end_hook_for_all(self) -> bool:
+        """Whether the filter may give every packet a verdict, after which no later filter runs.
+
+        An eBPF program cannot be read, so it may. A filter that selects packets by their contents does not count.
+        """
+        if self.kind == "u32":
+            keys = self.options.get(TCA_U32_SEL, b"")[_U32_SEL_BYTES:]
+            return not any(mask for (mask,) in _U32_KEY_MASK.iter_unpack(keys))
+        if self.kind == "bpf":
+            return self.options.get(_TCA_BPF_OPS) != _RETURN_UNSPEC
+        return self.kind == "matchall"
+
+    @property
+    def is_managed(self) -> bool:
+        """Whether netqos attached the filter, as its name or the cookie of its action shows."""
+        has_cookie = any(action.cookie.startswith(b"netqos") for action in self.actions)
+        return has_cookie or self.program.startswith("netqos")
 
     @property
     def marks_managed_clsact(self) -> bool:

@@ -52,15 +52,28 @@ class Verdict:
     is_tentative: bool = False
 
 
+def why_pods_need_ebpf(pod_network: str, egress_filter: str) -> str:
+    """Return why tc may not see the pods' packets, or "". The arguments are as in `NodeFacts`.
+
+    tc redirects a pod's ingress with the last filter of the hook, so that no packet skips a network policy. A filter
+    that accepts a packet ends the hook before that, and the verdict of a foreign program cannot be read.
+    """
+    if pod_network:
+        return f"pods are attached through {pod_network}"
+    if egress_filter:
+        return f"a foreign filter ({egress_filter}) can accept the pods' ingress before tc shapes it"
+    return ""
+
+
 async def choose(
     configured: tuple[str, ...],
-    pod_network: str,
+    ebpf_reason: str,
     probe: Probe,
     *,
     keep: str = "",
     verdict: Verdict | None = None,
 ) -> Choice:
-    """Resolve the list `backends`. `pod_network` names software that forwards pod traffic past nftables, if any.
+    """Resolve the list `backends`. `ebpf_reason` is the result of `why_pods_need_ebpf`.
 
     `auto` stays with the backend `keep`, if that can run. Without a `verdict`, it prefers tc.
     """
@@ -69,7 +82,7 @@ async def choose(
     if keep and (await probe(keep)).available:
         choice = Choice(names=(keep,), reason="it ran before, and the Node and its pods are not known yet")
     else:
-        choice = await _choose_kernel_backend(pod_network, probe, verdict)
+        choice = await _choose_kernel_backend(ebpf_reason, probe, verdict)
     (chosen,) = choice.names
     return replace(
         choice,
@@ -78,9 +91,9 @@ async def choose(
     )
 
 
-async def _choose_kernel_backend(pod_network: str, probe: Probe, verdict: Verdict | None) -> Choice:
-    if pod_network:
-        return await _prefer_ebpf(f"pods are attached through {pod_network}", probe)
+async def _choose_kernel_backend(ebpf_reason: str, probe: Probe, verdict: Verdict | None) -> Choice:
+    if ebpf_reason:
+        return await _prefer_ebpf(ebpf_reason, probe)
     if verdict is not None and verdict.backend == EBPF:
         return await _prefer_ebpf(verdict.reason, probe)
     tc = await probe(TC)

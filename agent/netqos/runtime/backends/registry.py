@@ -135,7 +135,7 @@ class BackendSet:
         desired: DesiredState,
         *,
         of_slo: tuple[str, ...] | None,
-        pod_network: str,
+        ebpf_reason: str,
         may_switch: bool,
         is_enforcing: bool,
         now_s: float,
@@ -157,7 +157,7 @@ class BackendSet:
                 of_slo,
                 settings.backends,
                 settings.backend_options,
-                pod_network,
+                ebpf_reason,
                 keep,
                 self._discovered,
                 fast_uplinks(desired),
@@ -172,7 +172,7 @@ class BackendSet:
                 choice = Choice(names=named, setting="netQOSPolicy")
             else:
                 is_final = is_enforcing and may_switch
-                choice = await self._choose(settings, desired, pod_network, keep=keep, is_final=is_final)
+                choice = await self._choose(settings, desired, ebpf_reason, keep=keep, is_final=is_final)
             if is_enforcing and TC in choice.names:
                 self._first_choice.note_enforcing_tc(is_named=bool(choice.setting))
             await self._ensure(settings, choice.names)
@@ -186,18 +186,18 @@ class BackendSet:
         self._first_choice.commit()
 
     async def _choose(
-        self, settings: Settings, desired: DesiredState, pod_network: str, *, keep: str, is_final: bool
+        self, settings: Settings, desired: DesiredState, ebpf_reason: str, *, keep: str, is_final: bool
     ) -> Choice:
         """Resolve `backends`. A node without a verdict is assessed, and with `is_final` keeps the result."""
         probe = partial(self._probe, settings)
         first_choice = self._first_choice
         assessed = None
-        if first_choice.verdict is None and AUTO_BACKEND in settings.backends and not (keep or pod_network):
+        if first_choice.verdict is None and AUTO_BACKEND in settings.backends and not (keep or ebpf_reason):
             assessed = await assess(settings, desired, build=self._build, probe=probe)
             if is_final:
                 first_choice.decide(desired, assessed)
         verdict = first_choice.verdict_for(desired) or assessed
-        choice = await choose(settings.backends, pod_network, probe, keep=keep, verdict=verdict)
+        choice = await choose(settings.backends, ebpf_reason, probe, keep=keep, verdict=verdict)
         return replace(choice, is_provisional=True) if assessed and not is_final else choice
 
     async def _discover(self, settings: Settings, now_s: float) -> None:
