@@ -131,7 +131,7 @@ class LeafCounterReader:
             and (level := _LEVELS_BY_MINOR.get(handles.minor_of(spec.parent)))
         }
         self._paths = PacketPaths(observed, scope.uplinks)
-        self._has_packet_rates = any(map(pod_rules.has_packet_rate, observed.specs.values()))
+        self._has_dropping_rules = any(map(pod_rules.selects_drop_leaf, observed.specs.values()))
         self._limiters = {
             (handles.limiter_device(key.ifindex, key.direction), tc.ROOT): (uid, key.direction)
             for key, uid in scope.limiters.items()
@@ -154,7 +154,7 @@ class LeafCounterReader:
         }
         queues = await self._due_queues(leaves, before, dump, route)
         in_queues = await queue_drops.read(route, (*queues, *self._limiters))
-        above_rates = await _read_packet_rate_drops(netfilter) if self._has_packet_rates else {}
+        above_rates = await _read_packet_rate_drops(netfilter) if self._has_dropping_rules else {}
         in_limiters = Counter[tuple[PodUid, Direction]]()
         for parent, pod_direction in self._limiters.items():
             in_limiters[pod_direction] += in_queues[parent]

@@ -107,7 +107,7 @@ class PacketPaths:
 def _element(key: ElementKey) -> str:
     if key.map is ElementMap.NC:
         return f"net_cls.classid of {key.value}"
-    return f"{key.map.value} {'cgroup ' if key.map.depth is not None else ''}{key.value}"
+    return f"{key.map.value} {'cgroup hash ' if key.map.depth is not None else ''}{key.value}"
 
 
 def _parent(leaf: HtbClass) -> str:

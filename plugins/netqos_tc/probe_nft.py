@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from netqos.backend import NftRunner
 from netqos.errors import NetqosError, Unsupported
 from netqos.model.health import Finding, error, info, warning
-from netqos_tc.classifier import edge_script, script
+from netqos_tc.classifier import edge_script, script, unnamed
 from netqos_tc.classifier.owners import CgroupMatchSupport
 from netqos_tc.classifier.table import OUTPUT, table_spec
 from netqos_tc.model.keys import CGROUP_MAPS
@@ -134,7 +134,7 @@ def _levels_are_relative(runner: NftRunner) -> bool:
 
     The rule looks up a map, because libnftables itself rejects a comparison with a cgroup that does not exist.
     """
-    lookup = f"meta priority set socket cgroupv2 level {MAX_LEVEL} map @{CGROUP_MAPS[1].value}"
+    lookup = f"meta priority set {unnamed.cgroup_field(MAX_LEVEL)} map @{CGROUP_MAPS[1].value}"
     rule = f"add rule inet {script.PROBE_TABLE} {OUTPUT} {lookup}\n"
     return _refusal(runner, _without_fib(cgroups=True), rule) is not None
 
@@ -174,7 +174,7 @@ def _no_cgroups(problem: NetqosError) -> Finding:
         "backend tc",
         "not enforced: workloads matched by cgroup v2 and pods on the host network; limits by address still work; "
         f"{problem.message}",
-        hint="use Linux 5.13 or newer with CONFIG_NFT_SOCKET and nftables 0.9.9 or newer, or cgroup v1 with net_cls",
+        hint="use Linux 5.13 or newer with CONFIG_NFT_SOCKET, CONFIG_NFT_HASH and nftables 0.9.9 or newer, or cgroup v1 with net_cls",
     )
 
 

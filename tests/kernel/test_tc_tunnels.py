@@ -66,7 +66,7 @@ async def test_a_tunnels_root_qdisc_is_restored_and_a_foreign_one_is_reported():
         batch(node.rig.node, [f"tuntap add {TUNNEL} mode tun", f"link set {TUNNEL} mtu {MTU} up"])
         before = node.tc("qdisc", "show")
         desired = replace(node.both(node.pod("web", tx_bps=4 * M)), tunnels=(tunnel_of(node.rig, "tun"),))
-        assert codes(await node.apply_state(desired)) == {"tunnel-hides-levels", "limits-by-uplink"}
+        assert codes(await node.apply_state(desired)) == {"tunnel-hides-levels"}
         assert "htb 4e51:" in node.tc("qdisc", "show", "dev", TUNNEL)
         await node.apply_state(NOTHING)
         assert node.tc("qdisc", "show") == before

@@ -8,12 +8,15 @@ import pytest
 
 from netqos.cli.doctor import firewall
 from netqos.model.levels import Level
+from netqos.rig.buffered import BulkFlows
 from netqos.rig.daemon import DEADLINE_S, Daemon, document, netqosctl, workload
 from netqos.rig.node import Rig
 from testbed.environment import Unavailable
+from testbed.namespaces.eks_node import add_second_nic
 from testbed.waiting import wait_until
 from tests import nftversions
 from tests.compat.release import Release
+from tests.system.pulls import download, wait_for_data
 
 pytestmark = pytest.mark.kernel("htb", "tbf", "u32", "ifb", "clsact", "nft-fib", "nft-socket", "nft-egress")
 
@@ -23,6 +26,9 @@ BY_TYPE = Release("a445c34c")
 
 FOREIGN = "".join(
     f"table {family} theirs {{ set s {{ type ipv4_addr; }}; }}\n" for family in ("ip", "inet", "netdev")
+)
+CHAIN_ON_A_MISSING_DEVICE = (
+    'table netdev t { chain c { type filter hook ingress device "none" priority 0; }; }'
 )
 RULE = {
     "matchs": [{"type": "port", "expr": "1,3,5,7,9,11-20"}],
@@ -111,9 +117,9 @@ def is_settled(daemon):
 
 
 def elements(rig):
-    return sorted(
-        re.findall(r'\S+ comment "workload:\S+" : [^,}]*\w', nft(rig, NEW, "list table inet netqos"))
-    )
+    """List the classes of the workloads. The key of a cgroup is left out, because releases differ in it."""
+    listed = nft(rig, NEW, "list table inet netqos")
+    return sorted(re.findall(r'(?:\S*[.:][0-9a-f]+ )?comment "workload:\S+" : [^,}]*\w', listed))
 
 
 @pytest.mark.parametrize(("own", "other"), [(OLD, NEW), (NEW, OLD)])
@@ -175,13 +181,48 @@ def test_nft_0_9_8_works_while_no_cgroup_is_matched(rig, tmp_path):
     assert "map tx4" in nft(rig, OLDEST, "list ruleset")
 
 
-def test_a_saved_firewall_loads_at_boot_only_without_the_tables_of_netqos(rig):
-    def loads_at_boot(save):
-        saved = rig.node.run(["sh", "-c", save]).stdout
-        assert saved.count(" theirs {") == 3
-        return rig.node.run(["unshare", "--net", "nft", "-f", "-"], text=saved, check=False).returncode == 0
+def load_at_boot(rig, version, saved):
+    """Load a ruleset where no device and no cgroup exists, and return nft's errors."""
+    script = 'mount -t tmpfs none /sys/fs/cgroup && exec "$@" -f -'
+    command = ["unshare", "--net", "--mount", "sh", "-c", script, "sh", *nftversions.nft(version)]
+    return rig.node.run(command, text=saved, check=False).stderr
 
+
+@pytest.mark.parametrize(("own", "hosts"), [(OLD, OLD), (OLD, NEW), (NEW, OLD)])
+@pytest.mark.parametrize(
+    ("uplinks", "expected"), [(["up0"], "iif"), (["up0", "up1"], "@sums")], ids=["one", "two"]
+)
+def test_a_saved_firewall_loads_at_boot_with_the_tables_of_netqos(rig, own, hosts, uplinks, expected):
+    add_second_nic(rig)
+    settings = configuration(rig)
+    for limited in settings["workloads"]:
+        limited["limits"] = limited["limits"] | {"egressPacketRate": 10_000}
+    settings["node"] = settings.get("node", {}) | {"hostIngress": "auto", "uplinks": uplinks}
+    daemon = VersionedDaemon(rig, settings)
+    start(daemon, own)
+    nft(rig, hosts, FOREIGN)
+    with BulkFlows() as flows:  # fills the sets of connections
+        download(flows, rig, 443)
+        flows.start()
+        wait_for_data(flows)
+        saved = nft(rig, hosts, "list ruleset")
+    for part in ("theirs", expected, "oif", "fwd to", "cgroupv2", "expires"):
+        assert part in saved
+
+    if load_at_boot(rig, hosts, CHAIN_ON_A_MISSING_DEVICE):  # before Linux 6.16
+        saved = re.sub(r'hook (\w+) devices? (= \{ .*? \}|".*?")', r'hook \1 device "lo"', saved)
+    assert load_at_boot(rig, hosts, saved) == ""
+
+    assert daemon.stop() == 0
+    classified = elements(rig)
+    rig.node.run([*nftversions.nft(hosts), "-f", "-"], text=f"flush ruleset\n{saved}")
+    start(daemon, own)
+    assert len(elements(rig)) == len(classified)
+
+
+def test_the_documented_command_saves_only_the_other_tables(rig):
     start(VersionedDaemon(rig, configuration(rig)), OLD)
     nft(rig, OLD, FOREIGN)
-    assert not loads_at_boot("nft list ruleset")
-    assert loads_at_boot(firewall.SAVE)
+    saved = rig.node.run(["sh", "-c", firewall.SAVE]).stdout
+    assert re.findall(r"^table \w+ (\w+)", saved, re.MULTILINE) == ["theirs"] * 3
+    assert load_at_boot(rig, OLD, saved) == ""

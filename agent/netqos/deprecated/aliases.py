@@ -353,7 +353,6 @@ MOVED_NAMES: Final[dict[str, dict[str, str]]] = {
         "NOTHING_MEASURED": "netqos.engine.control.state:ZERO_RATES",
         "in_force": "netqos.engine.control.state:with_applied_values",
     },
-    "netqos.engine.uplinks": {"limits_apart": "netqos.engine.node.uplinks:per_uplink_limit_findings"},
     "netqos.engine.uplinksums": {
         "in_force": "netqos.engine.node.uplinks:scale_to_uplinks",
         "unlike_total": "netqos.engine.node.uplinks:total_mismatch_findings",

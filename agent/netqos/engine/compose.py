@@ -19,7 +19,6 @@ from netqos.engine.node.pools import missed_pool_findings, unused_pools_findings
 from netqos.engine.node.totals import FILE, Totals, known_speeds, resolve_totals, with_last_speeds
 from netqos.engine.node.uplinks import (
     desired_uplinks,
-    per_uplink_limit_findings,
     scale_to_uplinks,
     total_mismatch_findings,
     unused_total_findings,
@@ -134,7 +133,6 @@ def compose(  # noqa: PLR0913 - one argument per source, plus the saved state
             *blocked_findings(node.held, ordered),
             *mismatches,
             *baseline_findings,
-            *per_uplink_limit_findings(state),
             *ineffective_auto_findings(uplinks, settings),
             *(without_levels(settings, directions) if complete else ()),
             *duplicates,

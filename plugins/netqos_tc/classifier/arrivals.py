@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
+from netqos_tc.classifier import unnamed
 from netqos_tc.classifier.matches import ip
 from netqos_tc.model import handles
 from netqos_tc.model.keys import OTHER_NIC_MAPS
@@ -35,9 +36,12 @@ class Arrivals:
     def entry_rules(self) -> Iterator[tuple[str, str]]:
         """Yield the comment and text of the rules for `inwards`."""
         for ifindex in self.bridges:
-            yield f"iif {ifindex} local", f"iif {ifindex} meta priority set {_class(handles.LOCAL)} accept"
+            yield (
+                f"from iif {ifindex} local",
+                f"{_arrives_by(ifindex)} meta priority set {_class(handles.LOCAL)} accept",
+            )
         for ifindex in self.nics:
-            yield f"iif {ifindex}", f"iif {ifindex} goto {CHAIN}"
+            yield f"from iif {ifindex}", f"{_arrives_by(ifindex)} goto {CHAIN}"
 
     def chain_rules(self, *, ruled: bool) -> Iterator[tuple[str, str]]:
         """Yield the chain's rules: apply the pod's own, then select its leaf beside the total, or no class."""
@@ -50,6 +54,10 @@ class Arrivals:
         yield "unshaped", f"meta priority set {handles.text(handles.FROM_OTHER_NIC)}"
         for version, which in OTHER_NIC_MAPS.items():
             yield which.value, f"meta priority set {ip(version)} daddr map @{which.value}"
+
+
+def _arrives_by(ifindex: int) -> str:
+    return f"{unnamed.device_field('iif')} == {unnamed.device_value(ifindex)}"
 
 
 def _class(minor: int) -> str:

@@ -24,6 +24,7 @@ from typing import Final, NamedTuple
 from netqos.model.host_ingress import PULL_PORTS, THIN_BURST_BYTES, THIN_BYTES_PER_S
 from netqos.model.levels import Direction, PerDirection
 from netqos_tc.classifier import rules as pod_rules
+from netqos_tc.classifier import sum_limits, unnamed
 from netqos_tc.classifier.matches import ip
 from netqos_tc.model import handles
 from netqos_tc.model.handles import KINDS, RULES_MAP
@@ -112,6 +113,7 @@ def _declarations() -> Iterator[tuple[str, str, str]]:
     yield LEARNED, "set", "typeof meta priority;"
     yield LEAVES, "map", "typeof meta priority : meta priority;"
     yield RULES_MAP, "map", "typeof meta priority : verdict;"
+    yield sum_limits.SET, "set", sum_limits.SET_DECLARATION
     # Expired elements count towards the size until the kernel collects them.
     yield "alive", "set", f"typeof meta protocol; {_dynamic('100ms', 1024)}"
     for (_direction, version), addresses in ADDRESS_MAPS.items():
@@ -342,9 +344,10 @@ def _redirect(traffic: EdgeTraffic) -> Iterator[str]:
         yield f"meta priority vmap @{RULES_MAP}"
     for minor in traffic.unshaped:
         yield f"meta priority {_class(Direction.RX, minor)} {_SET_PRIORITY} 0:0 accept"
+    ifb = unnamed.target_device(handles.IFB_INDEX)
     toggle = f"{_SET_PRIORITY} meta priority ^ 0x{_PROBE_BIT:08x}"
-    yield f"meta protocol != @alive {toggle} dup to {handles.IFB_INDEX} {toggle}"
-    yield f"meta protocol @alive counter name {REDIRECTED} fwd to {handles.IFB_INDEX}"
+    yield f"meta protocol != @alive {toggle} dup to {ifb} {toggle}"
+    yield f"meta protocol @alive counter name {REDIRECTED} fwd to {ifb}"
 
 
 def _workload_chains(chains: Mapping[RulesKey, RulesSpec]) -> Iterator[tuple[str, list[str]]]:

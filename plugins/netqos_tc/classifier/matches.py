@@ -18,6 +18,7 @@ from typing import Final
 
 from netqos.model.levels import Direction
 from netqos.model.rules import IpMatch, PortMatch, PortRange, Protocol, Rule
+from netqos_tc.classifier import unnamed
 from netqos_tc.model.handles import SET_NAME, TABLE
 from netqos_tc.model.keys import SetKey
 from netqos_tc.model.specs import SetSpec
@@ -26,8 +27,14 @@ _MAX_EXPANDED_RULES: Final = 8
 """A workload rule that would expand to more nft rules than this uses sets."""
 
 _SET: Final = re.compile(SET_NAME)
-_SAME_TYPE: Final = {"ip daddr": "ip saddr", "ip6 daddr": "ip6 saddr", "th dport": "th sport"}
-"""Both directions declare a set by the same field, so that they share it."""
+_OUTPUT_DEVICE: Final = f"{unnamed.device_field('meta oif')} =="
+_SAME_TYPE: Final = {
+    "ip daddr": "ip saddr",
+    "ip6 daddr": "ip6 saddr",
+    "th dport": "th sport",
+    _OUTPUT_DEVICE: "meta oif",
+}
+"""The field by which a set is declared, if it is another. Both directions use the same, so that they share the set."""
 
 _ALL_PORTS: Final = PortRange(low=0, high=65535)
 
@@ -82,7 +89,7 @@ def lines(rule: Rule, direction: Direction, version: int) -> Iterator[Line]:
 
 def leaving_by(ifindexes: Sequence[int]) -> Line:
     """Return one expression that matches any of these output devices."""
-    return _set_lookup(_Condition("meta oif", tuple(map(str, ifindexes))))
+    return _set_lookup(_Condition(_OUTPUT_DEVICE, tuple(map(unnamed.device_value, ifindexes))))
 
 
 def versions(rule: Rule) -> tuple[int, ...]:

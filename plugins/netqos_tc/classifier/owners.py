@@ -15,6 +15,7 @@ from netqos.model.health import Finding, warning
 from netqos.model.ids import CgroupPath
 from netqos.model.levels import Direction
 from netqos_tc.classifier.table import CRITICAL_OWNER, owner_of
+from netqos_tc.classifier.unnamed import cgroup_key
 from netqos_tc.model.handles import MAJOR, major_of
 from netqos_tc.model.keys import ADDRESS_MAPS, CGROUP_MAPS, ElementKey, ElementMap
 
@@ -100,7 +101,7 @@ def _claim_pod(claims: Ownership, pod: DesiredPod, support: CgroupMatchSupport) 
                 "not-enforced-cgroup",
                 subject,
                 "not enforced: this kernel cannot match packets by cgroup",
-                hint="use Linux 5.13 or newer with CONFIG_NFT_SOCKET, or cgroup v1 with net_cls",
+                hint="use Linux 5.13 or newer with CONFIG_NFT_SOCKET and CONFIG_NFT_HASH, or cgroup v1 with net_cls",
             )
         )
 
@@ -152,5 +153,8 @@ def _claim_cgroup(claims: Ownership, path: CgroupPath, number: int, *, owner: st
         claims.findings.append(problem)
     else:
         claims.add(
-            ElementKey(CGROUP_MAPS[identity.cgroup_depth(path)], number), owner, subject, f"cgroup {path}"
+            ElementKey(CGROUP_MAPS[identity.cgroup_depth(path)], cgroup_key(number)),
+            owner,
+            subject,
+            f"cgroup {path}",
         )

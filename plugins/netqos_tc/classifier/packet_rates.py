@@ -34,6 +34,10 @@ class Exits(NamedTuple):
     pods: tuple[int, ...] = ()
     host: tuple[int, ...] = ()
 
+    def match(self, pod: DesiredPod) -> Line:
+        """Return the expression that matches a workload's packets as they leave the node."""
+        return matches.leaving_by(self.host if pod.host_network else self.pods)
+
 
 NO_EXITS: Final = Exits()
 
@@ -62,12 +66,16 @@ def rule(pod: DesiredPod, direction: Direction, exits: Exits) -> Line | None:
         return None
     if direction is Direction.RX:
         return Line(statements(rate, direction))
-    devices = exits.host if pod.host_network else exits.pods
-    return matches.leaving_by(devices).with_statements(statements(rate, direction))
+    return exits.match(pod).with_statements(statements(rate, direction))
 
 
 def statements(rate: int, direction: Direction) -> str:
     """Return the statements that count the packets above `rate` per second and select the drop leaf for them."""
     bucket = max(rate * _BUCKET_MS // 1000, _MIN_BUCKET_PACKETS)
+    return f"limit rate over {rate}/second burst {bucket} packets {to_drop_leaf(direction)}"
+
+
+def to_drop_leaf(direction: Direction) -> str:
+    """Return the statements that count a packet and select the drop leaf for it."""
     leaf = handles.text(handles.KINDS[direction].class_id(handles.DROP))
-    return f"limit rate over {rate}/second burst {bucket} packets counter meta priority set {leaf} return"
+    return f"counter meta priority set {leaf} return"

@@ -22,6 +22,7 @@ from netqos.model.levels import Direction
 from netqos.model.rules import Rule
 from netqos_tc.classifier import matches, table
 from netqos_tc.classifier.matches import Line
+from netqos_tc.classifier.sum_limits import Limit, Policers
 from netqos_tc.model import handles
 from netqos_tc.model.handles import RULES_MAP, TABLE
 from netqos_tc.model.keys import Key, RulesKey, SetKey, chain_name
@@ -30,7 +31,7 @@ from netqos_tc.model.specs import ChainSpec, RuleSpec, RulesSpec, SetSpec, Spec
 _CHAIN: Final = re.compile(r"r([0-9a-f]{1,4})(tx|rx)")
 _SAFE_OWNER: Final = re.compile(r"[A-Za-z0-9:._/-]+")
 _COMMENT: Final = re.compile(r"netqos 1 (\d{1,2}) ([0-9a-f]{1,4}) [0-9a-f]{16}")
-_PACKET_RATE: Final = "netqos 1 packets"
+_DROPPING: Final = "netqos 1 packets"
 _WRONG_TARGET: Final = "to"
 _SKIP_OUTER: Final = "fib saddr type local return"
 
@@ -105,9 +106,9 @@ def has_other_rule(spec: RulesSpec, direction: Direction, item: int, rule: Rule)
     )
 
 
-def has_packet_rate(spec: Spec | None) -> bool:
-    """Check whether an object is a chain that enforces a packet rate, and so selects the drop leaf."""
-    return isinstance(spec, RulesSpec) and any(comment.startswith(_PACKET_RATE) for comment in spec.comments)
+def selects_drop_leaf(spec: Spec | None) -> bool:
+    """Check whether an object is a chain that selects the drop leaf, for a packet rate or a limit's policer."""
+    return isinstance(spec, RulesSpec) and any(comment.startswith(_DROPPING) for comment in spec.comments)
 
 
 def can_match(rule: Rule, direction: Direction) -> bool:
@@ -127,24 +128,35 @@ def rules_spec(
     *,
     is_addressed: bool,
     packet_rate: Line | None = None,
+    policers: Policers | None = None,
 ) -> RulesSpec:
     """Build a workload's chain from its rules in order, each paired with its class's minor (0 for none).
 
     A workload that `is_addressed` never sends from a node address. Such a packet in its class is the outer packet
-    of a tunnel and is skipped, because the rules already saw the inner packet.
+    of a tunnel and is skipped, because the rules already saw the inner packet. A rule returns from the chain, so the
+    `policers` stand before each rule, and again at the end for the packets that match no rule.
     """
     comments = []
     lines = list[Line]()
     if direction is Direction.TX and is_addressed:
         comments.append("netqos 1 outer")
         lines.append(Line(_SKIP_OUTER))
-    if packet_rate is not None:
-        comments.append(f"{_PACKET_RATE} {_digest(packet_rate.text)}")
-        lines.append(packet_rate)
+
+    def add_dropping(dropping: Iterable[Line]) -> None:
+        for line in dropping:
+            comments.append(f"{_DROPPING} {_digest(line.text)}")
+            lines.append(line)
+
+    add_dropping([] if packet_rate is None else [packet_rate])
     for number, (rule, minor) in enumerate(items):
-        for line in _lines(rule, direction, minor):
+        maximum = Limit(minor, rule.maximum_bps) if minor and rule.maximum_bps else None
+        for (_version, match), line in zip(
+            _matches(rule, direction), _lines(rule, direction, minor), strict=True
+        ):
+            add_dropping([] if policers is None else policers.lines(match, maximum))
             comments.append(_comment(number, minor, line))
             lines.append(line)
+    add_dropping([] if policers is None else policers.lines(Line("")))
     return RulesSpec(
         owner=_safe_owner(owner),
         comments=tuple(comments),
@@ -219,9 +231,17 @@ def _lines(rule: Rule, direction: Direction, minor: int) -> tuple[Line, ...]:
     if minor:
         verdict = f"meta priority set {handles.text(handles.KINDS[direction].class_id(minor))} return"
     rule_lines: list[Line] = []
-    for version in matches.versions(rule):
+    for version, match in _matches(rule, direction):
         mark = f"{matches.ip(version)} dscp set {rule.dscp} " if version and rule.dscp is not None else ""
-        rule_lines += [
-            line.with_statements(mark + verdict) for line in matches.lines(rule, direction, version)
-        ]
+        rule_lines.append(match.with_statements(mark + verdict))
     return tuple(rule_lines)
+
+
+@lru_cache(maxsize=8192)
+def _matches(rule: Rule, direction: Direction) -> tuple[tuple[int, Line], ...]:
+    """Return the alternative matches of a workload rule, each with its IP version (0 for any)."""
+    return tuple(
+        (version, match)
+        for version in matches.versions(rule)
+        for match in matches.lines(rule, direction, version)
+    )

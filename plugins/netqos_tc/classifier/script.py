@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from netqos_tc.classifier import thin_flows
+from netqos_tc.classifier import unnamed
 from netqos_tc.classifier.matches import ip
-from netqos_tc.classifier.table import CHAINS, NODE_SETS
+from netqos_tc.classifier.table import CHAINS, METER_SETS, NODE_SETS
 from netqos_tc.model import handles
 from netqos_tc.model.handles import KINDS, RULES_MAP, TABLE
 from netqos_tc.model.keys import ADDRESS_MAPS, CGROUP_MAPS, OTHER_NIC_MAPS, ElementKey, RulesKey, chain_name
@@ -24,7 +24,7 @@ _SAFE_CLASSID: Final = re.compile(r"[0-9a-f]{1,4}:[0-9a-f]{0,4}")
 _SAFE_OWNER: Final = re.compile(r"[A-Za-z0-9:._/-]+")
 _MAP_TYPES: Final = {
     **{which.value: f"{ip(version)} saddr : meta priority" for (_, version), which in ADDRESS_MAPS.items()},
-    **{which.value: f"socket cgroupv2 level {depth} : meta priority" for depth, which in CGROUP_MAPS.items()},
+    **{which.value: f"{unnamed.CGROUP_KEY_TYPE} : meta priority" for which in CGROUP_MAPS.values()},
     **{which.value: f"{ip(version)} daddr : meta priority" for version, which in OTHER_NIC_MAPS.items()},
     RULES_MAP: "meta priority : verdict",
 }
@@ -48,8 +48,8 @@ def table_script(spec: TableSpec, table: str = TABLE) -> str:
 def _declarations(spec: TableSpec, table: str) -> Iterator[str]:
     for name in sorted(spec.maps & _MAP_TYPES.keys()):
         yield f"add map inet {table} {name} {{ typeof {_MAP_TYPES[name]}; }}"
-    for name in sorted(spec.maps & thin_flows.SETS.keys()):
-        yield f"add set inet {table} {name} {{ {thin_flows.SETS[name]} }}"
+    for name in sorted(spec.maps & METER_SETS.keys()):
+        yield f"add set inet {table} {name} {{ {METER_SETS[name]} }}"
     for name in sorted(spec.maps & NODE_SETS.keys()):
         yield f"add set inet {table} {name} {{ typeof {NODE_SETS[name]}; }}"
         yield f"flush set inet {table} {name}"
@@ -58,7 +58,7 @@ def _declarations(spec: TableSpec, table: str) -> Iterator[str]:
 
 
 def element_text(key: ElementKey, spec: ElementSpec) -> str:
-    """Return the command that adds an element. There is none for a cgroup id, or an owner that cannot be quoted."""
+    """Return the command that adds an element. There is none for a cgroup, or an owner that cannot be quoted."""
     if key.map.depth is not None or not _SAFE_OWNER.fullmatch(spec.owner):
         return ""
     class_id = handles.text(KINDS[key.map.direction].class_id(spec.minor))

@@ -34,7 +34,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import lru_cache
 from typing import Final
 
-from netqos_tc.classifier import arrivals, thin_flows
+from netqos_tc.classifier import arrivals, sum_limits, thin_flows, unnamed
 from netqos_tc.classifier.arrivals import Arrivals
 from netqos_tc.model import handles
 from netqos_tc.model.handles import RULES_MAP
@@ -50,6 +50,9 @@ CHAIN_NAMES: Final = (*_REGULAR_CHAINS, FORWARD, OUTPUT)
 CRITICAL_OWNER: Final = "netqos:critical"
 NODE_SETS: Final = {"node4": "ip saddr", "node6": "ip6 saddr"}
 """The sets of the node's addresses, each with the field that is looked up in it."""
+
+METER_SETS: Final = {**thin_flows.SETS, sum_limits.SET: sum_limits.SET_DECLARATION}
+"""The declarations of the sets whose elements have a `limit`. Packets fill them, so they are never read."""
 
 _MANGLE: Final = -150
 _AFTER_DNAT: Final = -50
@@ -143,7 +146,7 @@ def table_spec(  # noqa: PLR0913 - independent options, all by keyword
         rules = [(chain, *rule) for chain, name, text in rules for rule in without_fib(name, text)]
         used |= NODE_SETS.keys()
     return TableSpec(
-        maps=frozenset({*used, RULES_MAP, *(thin_flows.SETS if meters else ())}),
+        maps=frozenset({*used, RULES_MAP, *(METER_SETS if meters else ())}),
         chains=frozenset(CHAINS.values()),
         rules=tuple(RuleSpec(chain=chain, comment=f"netqos 4 {name}") for chain, name, _text in rules),
         texts=tuple(text for _chain, _name, text in rules),
@@ -200,7 +203,7 @@ def _socket_rules(
     yield name, f"{_RESERVED_PRIORITY.format('==')} {has_socket} {_SET_PRIORITY} 0:0"
     for depth in depths:
         name = CGROUP_MAPS[depth].value
-        lookup = f"{_SET_PRIORITY} socket cgroupv2 level {depth - min_depth} map @{name}"
+        lookup = f"{_SET_PRIORITY} {unnamed.cgroup_field(depth - min_depth)} map @{name}"
         yield f"{name} from {min_depth}" if min_depth else name, lookup
     if net_classes:
         yield (

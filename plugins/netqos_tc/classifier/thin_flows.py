@@ -42,8 +42,10 @@ def chain_rules() -> Iterator[tuple[str, str]]:
     # In IP-in-IP, GRE or ESP, the place of the ports holds values that can differ within one flow.
     others = " ".join(f"meta l4proto != {number}" for number in _METERED_PROTOCOLS)
     yield "no ports", f"{others} accept"
+    # Without a burst, nft 1.0.6 cannot load its own listing of the set's elements.
+    limit = f"limit rate over {THIN_BYTES_PER_S} bytes/second burst 1 bytes"
     for version, flow in _FLOWS.items():
-        is_fast = f"update @meter{version} {{ {flow} limit rate over {THIN_BYTES_PER_S} bytes/second }}"
+        is_fast = f"update @meter{version} {{ {flow} {limit} }}"
         yield f"meter{version}", f"{is_fast} update @bulk{version} {{ {flow} }} accept"
         yield f"bulk{version}", f"{flow} @bulk{version} accept"
     for prefix, minor in _LEAVES.items():

@@ -27,6 +27,7 @@ from netqos.errors import NetqosError
 from netqos.linux.netlink import Message, NetlinkSocket, RequestFailed, attributes
 from netqos.model.health import Finding, warning
 from netqos.model.levels import Direction
+from netqos_tc.classifier import unnamed
 from netqos_tc.kernel.nftables import nft
 from netqos_tc.model import handles
 from netqos_tc.model.describe import at_least
@@ -135,8 +136,10 @@ def _egress_chains(table: str, devices: Mapping[int, str]) -> list[str]:
 
 def _inbound_chains(table: str, devices: Mapping[int, str]) -> list[str]:
     """Build the chain for packets that arrive on these devices and leave by another."""
-    uplinks = ", ".join(map(str, sorted(devices)))
-    prefix = f"add rule inet {table} late iif {{ {uplinks} }} oif != {{ {uplinks} }}"
+    uplinks = ", ".join(map(unnamed.device_value, sorted(devices)))
+    arrives = f"{unnamed.device_field('iif')} == {{ {uplinks} }}"
+    leaves_elsewhere = f"{unnamed.device_field('oif')} != {{ {uplinks} }}"
+    prefix = f"add rule inet {table} late {arrives} {leaves_elsewhere}"
     return [
         f"add chain inet {table} late {{ type filter hook postrouting priority {_LAST_PRIORITY}; policy accept; }}",
         *(f"{prefix} {rule}" for rule in _updates(_INBOUND_CONDITIONS, "daddr")),

@@ -63,20 +63,24 @@ class Placement:
         return addresses_by_minor
 
 
-def place(desired: DesiredState, claims: owners.Ownership, observed: TcObserved) -> Placement:
-    """Assign a leaf to every workload that owns at least one nft element."""
+def place(
+    desired: DesiredState, claims: owners.Ownership, observed: TcObserved, *, polices_sums: bool
+) -> Placement:
+    """Assign a leaf to every workload that owns an nft element. `polices_sums` is as in `rule_classes.assign`."""
     claimed = set(claims.owners.values())
     pods = {owner: pod for pod in desired.pods if (owner := owner_of(pod.uid)) in claimed}
     allocator = MinorAllocator(observed, keep=not (desired.complete or desired.is_policy_known))
-    has_packet_rates = any(pod.packet_rates.tx is not None for pod in pods.values())
-    exits = packet_rates.find_exits(desired, observed.devices) if has_packet_rates else packet_rates.NO_EXITS
+    needs_exits = polices_sums or any(pod.packet_rates.tx is not None for pod in pods.values())
+    exits = packet_rates.find_exits(desired, observed.devices) if needs_exits else packet_rates.NO_EXITS
     sharing = {
         limit: members
         for limit, all_pods in desired.shared_limits.items()
         if (members := [owner for pod in all_pods if (owner := owner_of(pod.uid)) in pods])
     }
     shared = allocator.assign_shared(sharing)
-    leaves, ruled = rule_classes.assign(desired, pods, allocator, exits, shared=shared)
+    leaves, ruled = rule_classes.assign(
+        desired, pods, allocator, exits, shared=shared, polices_sums=polices_sums
+    )
     minors = {name.owner: minor for name, minor in leaves.items()}
     moved = {
         minor

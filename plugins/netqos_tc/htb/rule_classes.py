@@ -25,6 +25,7 @@ from netqos.model.rules import level_of
 from netqos_tc.classifier import packet_rates
 from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.classifier.packet_rates import NO_EXITS, Exits
+from netqos_tc.classifier.sum_limits import Limit, Policers
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb.classids import MinorAllocator
 from netqos_tc.htb.limits import NO_EXTRAS, Extras
@@ -50,7 +51,10 @@ class RuleClass:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PodClasses:
-    """A workload's classes in one direction: its leaf, its group (0 for none) and its rule classes."""
+    """A workload's classes in one direction: its leaf, its group (0 for none) and its rule classes.
+
+    It `is_policed` if its chain holds its limits for the sum of several trees.
+    """
 
     leaf: int
     group: int
@@ -58,11 +62,12 @@ class PodClasses:
     limit_bps: int | None
     rule_classes: tuple[RuleClass, ...] = ()
     extras: Extras = NO_EXTRAS
+    is_policed: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RuledPod:
-    """A workload with rules or a packet rate: its classes and chains. `names` labels the classes by minor."""
+    """A workload with rules, a packet rate or policers: its classes and chains. `names` labels the classes by minor."""
 
     pod: DesiredPod
     leaf: int
@@ -85,12 +90,17 @@ class RuledPod:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Request:
-    """A workload and the direction, index and level of each rule that needs a class."""
+    """A workload and the direction, index and level of each rule that needs a class.
+
+    `is_policed` is as in `PodClasses`, and `shared_minor` belongs to the class of its shared limit.
+    """
 
     owner: str
     pod: DesiredPod
     levels: tuple[tuple[Direction, int, Level], ...]
     exits: Exits
+    is_policed: bool
+    shared_minor: int
 
     @property
     def has_group(self) -> bool:
@@ -112,18 +122,22 @@ def assign(
     exits: Exits,
     *,
     shared: Mapping[SharedLimit, int],
+    polices_sums: bool,
 ) -> tuple[Mapping[ClassName, int], list[RuledPod]]:
     """Return the leaf minor of each owner in `claimed`, and the classes and chains of those with rules.
 
-    A workload is below its level, or below the class of its shared limit, whose minor is in `shared`.
+    A workload is below its level, or below the class of its shared limit, whose minor is in `shared`. With
+    `polices_sums`, a workload with an egress limit also gets a chain (`netqos_tc.classifier.sum_limits`).
 
     In an add-only plan, a workload whose leaf would have to move or whose chain would have to change gets no rule
     classes yet: without a chain that names them, the next plan would not recognise them.
     """
     requests = [
-        _request(owner, pod, desired, exits)
+        _request(owner, pod, desired, exits, shared=shared, is_policed=is_policed)
         for owner, pod in claimed.items()
-        if _has_rules(pod) or pod.packet_rates != NO_LIMITS
+        if (is_policed := polices_sums and has_egress_limit(pod))
+        or _has_rules(pod)
+        or pod.packet_rates != NO_LIMITS
     ]
     above = {
         ClassName(owner): handles.LEVELS[pod.level] if pod.shared_limit is None else shared[pod.shared_limit]
@@ -187,11 +201,25 @@ def findings(desired: DesiredState, shaped: Mapping[Direction, bool]) -> Iterato
             )
 
 
+def has_egress_limit(pod: DesiredPod) -> bool:
+    """Check whether a workload's egress has a limit, a shared limit or a rule with a maximum."""
+    has_maximum = any(rule.maximum_bps for rule in pod.rules.tx)
+    return bool(pod.limits_bps.tx or pod.shared_bps(Direction.TX) or has_maximum)
+
+
 def _has_rules(pod: DesiredPod) -> bool:
     return bool(pod.rules.tx or pod.rules.rx)
 
 
-def _request(owner: str, pod: DesiredPod, desired: DesiredState, exits: Exits) -> _Request:
+def _request(
+    owner: str,
+    pod: DesiredPod,
+    desired: DesiredState,
+    exits: Exits,
+    *,
+    shared: Mapping[SharedLimit, int],
+    is_policed: bool,
+) -> _Request:
     levels = []
     for direction in Direction:
         has_levels = desired.directions[direction].levels is not None
@@ -201,7 +229,12 @@ def _request(owner: str, pod: DesiredPod, desired: DesiredState, exits: Exits) -
             if needs_class and pod_rules.can_match(rule, direction) and not _is_too_small(pod, direction):
                 levels.append((direction, number, level))
     return _Request(
-        owner=owner, pod=pod, levels=tuple(levels), exits=exits if pod.packet_rates.tx else NO_EXITS
+        owner=owner,
+        pod=pod,
+        levels=tuple(levels),
+        exits=exits if pod.packet_rates.tx or is_policed else NO_EXITS,
+        is_policed=is_policed,
+        shared_minor=shared[pod.shared_limit] if is_policed and pod.shared_limit else 0,
     )
 
 
@@ -251,6 +284,7 @@ def _ruled(request: _Request, assigned: tuple[int, ...]) -> RuledPod:
             limit_bps=limit_bps,
             rule_classes=rule_classes,
             extras=Extras.of(pod, direction),
+            is_policed=request.is_policed and direction is Direction.TX,
         )
 
     classes = PerDirection(tx=pod_classes(Direction.TX), rx=pod_classes(Direction.RX))
@@ -261,7 +295,7 @@ def _ruled(request: _Request, assigned: tuple[int, ...]) -> RuledPod:
     chains = {
         RulesKey(direction, leaf): _chain(request, direction, classes[direction])
         for direction in Direction
-        if pod.rules[direction] or pod.packet_rates[direction]
+        if pod.rules[direction] or pod.packet_rates[direction] or classes[direction].is_policed
     }
     return RuledPod(pod=pod, leaf=leaf, classes=classes, chains=chains, names=names)
 
@@ -287,8 +321,23 @@ def _chain(request: _Request, direction: Direction, pod_classes: PodClasses) -> 
     is_addressed = bool(request.pod.addresses) and not request.pod.host_network
     packet_rate = packet_rates.rule(request.pod, direction, request.exits)
     return pod_rules.rules_spec(
-        direction, request.owner, items, is_addressed=is_addressed, packet_rate=packet_rate
+        direction,
+        request.owner,
+        items,
+        is_addressed=is_addressed,
+        packet_rate=packet_rate,
+        policers=_policers(request, pod_classes.leaf) if pod_classes.is_policed else None,
     )
+
+
+def _policers(request: _Request, leaf: int) -> Policers:
+    pod = request.pod
+    limits = []
+    if pod.limits_bps.tx:
+        limits.append(Limit(leaf, pod.limits_bps.tx, pod.burst_bytes.tx or 0))
+    if shared_bps := pod.shared_bps(Direction.TX):
+        limits.append(Limit(request.shared_minor, shared_bps))
+    return Policers(tuple(limits), request.exits.match(pod))
 
 
 def rates_within(rates: Sequence[int], limit_bps: int | None, *, min_bps: int) -> list[int]:

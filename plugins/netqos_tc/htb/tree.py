@@ -98,7 +98,8 @@ def build_tree(
             below = factory_below(shared, factory, sharing, ruled)
             specs[ClassKey(parameters.ifindex, shared.minor)] = shared_class(shared, factory, below)
         _add_members(specs, below, sharing, ruled)
-    if any(member.extras.packet_rate for member in members.values()):
+    has_policers = any(pod_classes.is_policed for pod_classes in ruled_pods)
+    if has_policers or any(member.extras.packet_rate for member in members.values()):
         builder.add_drop(specs)
     builder.weigh_downloads(specs)
     return Tree(specs=specs, adjustable=adjustable if parameters.bands is not None else None)
@@ -184,7 +185,7 @@ class _TreeBuilder:
         )
 
     def add_drop(self, specs: dict[Key, Spec]) -> None:
-        """Add the leaf for packets above a packet rate. No packet fits its queue."""
+        """Add the leaf for packets above a packet rate or a policer's. No packet fits its queue."""
         shape = params.local_shape(mtu=self._mtu)
         quantum = params.quantum(self._mtu)
         self._put(specs, handles.DROP, class_spec(self._kind.root, shape, prio=0, quantum=quantum))

@@ -49,7 +49,7 @@ _FIXED_LABELS = {
     handles.TOTAL: "total",
     **{minor: level.name for level, minor in handles.LEVELS.items()},
     handles.CONTROL: "control frames",
-    handles.DROP: "packets above a packet rate",
+    handles.DROP: "packets above a packet rate or a limit",
     handles.CRITICAL: "critical units",
     handles.HOST: "host",
     handles.CRITICAL_THIN: "thin flows of critical units",

@@ -60,7 +60,7 @@ CONTROL: Final = 0xC
 """Leaf under the total for frames that bypass nftables (ARP, LLDP, LACP) and packets without a source address."""
 
 DROP: Final = 0xD
-"""Leaf beside the total that drops the packets above a packet rate. It exists only while a workload has one."""
+"""Leaf beside the total that drops the packets above a packet rate or a policer's, while a workload has either."""
 
 LOCAL: Final = 0xE
 """Unlimited leaf beside the total on the IFB, and HTB's default there, for traffic within the node."""

@@ -135,7 +135,7 @@ CGROUP_MAPS = {element_map.depth: element_map for element_map in ElementMap if e
 
 
 class ElementKey(NamedTuple):
-    """A map element: an address, a cgroup id, or a net_cls path."""
+    """A map element: an address, a cgroup's key (`netqos_tc.classifier.unnamed.cgroup_key`), or a net_cls path."""
 
     map: ElementMap
     value: str | int

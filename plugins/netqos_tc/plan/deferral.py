@@ -74,7 +74,7 @@ def unlisted(desired: DesiredState, observed: TcObserved) -> Unlisted | None:
     rules = {
         minor for chain in chains if isinstance(chain, RulesSpec) for _item, minor in pod_rules.classes(chain)
     }
-    if any(map(pod_rules.has_packet_rate, chains)):
+    if any(map(pod_rules.selects_drop_leaf, chains)):
         rules.add(handles.DROP)
     parents = _parents(leaves, observed)
     minors = leaves | rules | parents | _parents(parents, observed)

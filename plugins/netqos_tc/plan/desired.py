@@ -223,7 +223,12 @@ def build_layout(
         return Layout(specs={}, findings=tuple(findings), is_complete=is_complete)
     support = _cgroup_support(features, observed)
     claims = owners.collect(desired, support, ingress=has_ingress)
-    placed = placement.place(desired, claims, observed)
+    tunnelled = tunnels.build(desired, observed, uplinks, options, has_programs=features.has_bpf_classifier)
+    egress_devices = (*uplinks, *tunnelled.shaped)
+    has_sums = len(egress_devices) > 1 and any(map(rule_classes.has_egress_limit, desired.pods))
+    if has_sums and not features.meters:
+        findings.append(plan_findings.limits_by_uplink(egress_devices))
+    placed = placement.place(desired, claims, observed, polices_sums=has_sums and features.meters)
     new = new_devices.find(
         replace(desired, complete=desired.complete and has_all_pods), observed, observed.pairs
     )
@@ -248,11 +253,8 @@ def build_layout(
             has_tbf=features.tbf,
             uses_bpf_classifier=features.has_bpf_classifier,
         )
-    tunnelled = tunnels.build(desired, observed, uplinks, options, has_programs=features.has_bpf_classifier)
     limiters = within_node.build(desired, observed, placed, _limiter_options(options, features))
-    parameters = [
-        _tree_parameters(desired, device, options, features) for device in (*uplinks, *tunnelled.shaped)
-    ]
+    parameters = [_tree_parameters(desired, device, options, features) for device in egress_devices]
     trees = _egress_trees(parameters, placed, observed)
     rules = _table_spec(desired, observed, placed, features, arriving=ingress_layout.other_nics.arrivals)
     return Layout(

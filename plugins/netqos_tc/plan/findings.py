@@ -173,3 +173,14 @@ def foreign_object_findings(observed: TcObserved) -> Iterator[Finding]:
             "the levels and are deleted",
             hint="find and stop the process that adds them; it cannot shape this device together with netqos",
         )
+
+
+def limits_by_uplink(devices: Iterable[DesiredUplink]) -> Finding:
+    """Report that egress limits do not hold for the sum of these devices' trees."""
+    return warning(
+        "limits-by-uplink",
+        Direction.TX.value,
+        f"egress limits apply separately on {', '.join(device.name for device in devices)}, because this kernel "
+        "lacks nftables' limit: a pod that sends through several of them can exceed its limit",
+        hint="modprobe nft_limit and restart netqosd, or use the ebpf backend",
+    )

@@ -133,7 +133,7 @@ def _selected_classes(key: ElementKey | RulesKey, spec: Spec) -> tuple[Direction
     """Return the direction and minors of the classes that an element or a chain selects."""
     if isinstance(key, RulesKey):
         classes = rules.classes(spec) if isinstance(spec, RulesSpec) else ()
-        drop = (handles.DROP,) if rules.has_packet_rate(spec) else ()
+        drop = (handles.DROP,) if rules.selects_drop_leaf(spec) else ()
         return key.direction, (*drop, *dict.fromkeys(minor for _item, minor in classes))
     return key.map.direction, (spec.minor,) if isinstance(spec, ElementSpec) else ()
 

@@ -9,12 +9,12 @@ the programs cannot be used. Ingress needs nothing, because it is classified aft
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from netqos.backend import coverage, takeover
 from netqos.model.desired import DesiredState, DesiredUplink
-from netqos.model.health import Finding, info
+from netqos.model.health import Finding
 from netqos.model.inputs import NO_LIMITS, Tunnel
 from netqos.model.levels import Direction
 from netqos_tc.model import handles
@@ -66,7 +66,8 @@ def build(
             shaped.append(
                 DesiredUplink(name=tunnel.name, index=tunnel.index, mtu=tunnel.mtu, total_bps=NO_LIMITS)
             )
-            findings += _tree_findings(tunnel, desired, observed)
+            if root := observed.roots.get(tunnel.index):
+                findings += takeover.findings(root, tunnel.name)
     return Tunnels(
         programs={key: ProgramSpec(owns_hook=key.ifindex in observed.own_hooks) for key in programs},
         shaped=tuple(shaped),
@@ -101,16 +102,3 @@ def _root_obstacle(tunnel: Tunnel, observed: TcObserved, options: Options) -> ta
         return None
     effective = replace(root, has_egress_hook=root.has_egress_hook or bool(tunnel.egress_program))
     return takeover.obstacle(effective, tunnel.name, backend="tc", allowed=options.takeover)
-
-
-def _tree_findings(tunnel: Tunnel, desired: DesiredState, observed: TcObserved) -> Iterator[Finding]:
-    if root := observed.roots.get(tunnel.index):
-        yield from takeover.findings(root, tunnel.name)
-    if not desired.limits_within_node:
-        yield info(
-            "limits-by-uplink",
-            tunnel.name,
-            "egress limits apply separately in this tunnel and on the uplink: a pod that sends through both can "
-            "exceed its limit",
-            hint="set limits.withinNode, which limits the sum of a pod's traffic",
-        )

@@ -315,16 +315,6 @@ def test_a_second_pass_over_the_same_inputs_changes_nothing() -> None:
     assert composed(pods, slo=requested, last_good=first.last_good) == first
 
 
-def test_egress_limits_on_several_uplinks_are_reported() -> None:
-    two = replace(NODE, uplinks=(UPLINK, replace(UPLINK, name=IfName("up1"), index=3)))
-    pods = [pod("prod/a", {OWN_TX: "10M"}), pod("prod/b")]
-    codes_per_case = [
-        codes(composed(some, node=node).findings)
-        for some, node in ((pods, two), (pods[1:], two), (pods, NODE))
-    ]
-    assert codes_per_case == [["uplinks-share-total", "limits-by-uplink"], ["uplinks-share-total"], []]
-
-
 def test_only_accepted_values_become_last_good() -> None:
     result = composed([pod("prod/a", {OWN_TX: "10M"}), pod("prod/b"), workload()])
     assert result.last_good == LastGood(

@@ -9,6 +9,7 @@ from netqos.testing import states
 from netqos_tc.classifier import script, table
 from netqos_tc.classifier.owners import CgroupMatchSupport, collect
 from netqos_tc.classifier.table import owner_of
+from netqos_tc.classifier.unnamed import cgroup_key
 from netqos_tc.kernel.net_cls import NetClsSnapshot
 from netqos_tc.model.keys import ElementKey, ElementMap
 from netqos_tc.model.specs import ElementSpec
@@ -17,11 +18,11 @@ from netqos_tc.model.specs import ElementSpec
 def test_rule_levels_count_from_the_namespace_root() -> None:
     """Level 0 is the depth of the namespace's root. The maps are still named after absolute depths."""
     text = script.table_script(table.table_spec(cgroups=True, min_cgroup_depth=4))
-    rules = [line for line in text.splitlines() if "set socket cgroupv2" in line]
-    assert [line.split("set socket ")[1] for line in rules] == [
-        'cgroupv2 level 0 map @cg4 comment "netqos 4 cg4 from 4"',
-        'cgroupv2 level 1 map @cg5 comment "netqos 4 cg5 from 4"',
-        'cgroupv2 level 2 map @cg6 comment "netqos 4 cg6 from 4"',
+    rules = [line for line in text.splitlines() if "socket cgroupv2" in line]
+    assert [line.split("jhash socket ")[1] for line in rules] == [
+        'cgroupv2 level 0 mod 4294967295 seed 0x1 map @cg4 comment "netqos 4 cg4 from 4"',
+        'cgroupv2 level 1 mod 4294967295 seed 0x1 map @cg5 comment "netqos 4 cg5 from 4"',
+        'cgroupv2 level 2 mod 4294967295 seed 0x1 map @cg6 comment "netqos 4 cg6 from 4"',
     ]
     spec = table.table_spec(cgroups=True, min_cgroup_depth=4)
     assert spec.maps - table.table_spec(cgroups=False).maps == {"cg4", "cg5", "cg6"}
@@ -42,9 +43,9 @@ def test_in_a_container_a_pod_is_matched_by_its_containers() -> None:
     )
     claims = collect(node, here, ingress=False)
     assert claims.owners == {
-        ElementKey(ElementMap.CG4, 71): owner_of(pod.uid),
-        ElementKey(ElementMap.CG4, 72): owner_of(pod.uid),
-        ElementKey(ElementMap.CG5, 74): owner_of(deep.uid),
+        ElementKey(ElementMap.CG4, cgroup_key(71)): owner_of(pod.uid),
+        ElementKey(ElementMap.CG4, cgroup_key(72)): owner_of(pod.uid),
+        ElementKey(ElementMap.CG5, cgroup_key(74)): owner_of(deep.uid),
     }
     assert [(finding.code, finding.subject) for finding in claims.findings] == [
         ("not-enforced-cgroup", "pod nginx")

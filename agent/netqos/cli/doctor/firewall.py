@@ -1,4 +1,4 @@
-"""Check that the saved firewall has no table of netqos, which would keep all of it from loading at boot."""
+"""Check that the saved firewall has no table of netqos, some of which can keep all of it from loading at boot."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ def saved_tables(host: Host) -> list[Check]:
     warnings = [
         warn(
             NAME,
-            f"{path} holds {', '.join(tables)}; netqos's tables name devices and cgroups that do not exist at boot, "
-            "and then no table of the firewall loads",
+            f"{path} holds {', '.join(tables)}; no table of the firewall loads at boot if one of these is a netdev "
+            "table and Linux is older than 6.16, or if they were saved beside netqos 0.9.0 or older",
             f"delete them from the file, and save the firewall with: {SAVE}",
         )
         for path, text in files.items()

@@ -40,10 +40,12 @@ OPTIONS = (
     ("nf_tables", "NF_TABLES_INET", "classifies packets"),
     ("nft_fib", "NFT_FIB_INET", "verifies source addresses"),
     ("nft_socket", "NFT_SOCKET", "classifies packets by cgroup"),
+    ("nft_hash", "NFT_HASH", "classifies packets by cgroup"),
     ("nft netdev family", "NF_TABLES_NETDEV", _AT_THE_EDGE),
     ("nft egress hook", "NETFILTER_EGRESS", _AT_THE_EDGE),
     ("nft_fwd_netdev", "NFT_FWD_NETDEV", _AT_THE_EDGE),
     ("nft_dup_netdev", "NFT_DUP_NETDEV", _AT_THE_EDGE),
+    ("nft_numgen", "NFT_NUMGEN", _AT_THE_EDGE),
 )
 EBPF_OPTIONS = (
     ("bpf", "BPF_SYSCALL", "loads the programs"),

@@ -15,7 +15,7 @@ from dataclasses import replace
 
 from netqos.engine.control.state import scale_bands
 from netqos.engine.node.totals import FILE, MIN_TOTAL_BPS, NIC, NIC_PERCENT, Totals, speed_mismatch_findings
-from netqos.model.desired import FAST_UPLINK_BPS, DesiredDirection, DesiredState, DesiredUplink
+from netqos.model.desired import FAST_UPLINK_BPS, DesiredDirection, DesiredUplink
 from netqos.model.health import Finding, error, info, warning
 from netqos.model.ids import IfName
 from netqos.model.inputs import NO_LIMITS, NodeFacts, UplinkFacts
@@ -45,18 +45,6 @@ def desired_uplinks(node: NodeFacts, totals: Totals) -> tuple[tuple[DesiredUplin
     if not node.uplinks:
         findings.append(_no_uplink(node))
     return uplinks, tuple(findings)
-
-
-def per_uplink_limit_findings(state: DesiredState) -> Iterator[Finding]:
-    """Report that egress limits apply per uplink if there are several."""
-    limited = sum(bool(pod.limits_bps.tx or pod.shared_bps(Direction.TX)) for pod in state.pods)
-    if limited and len(state.uplinks) > 1:
-        yield info(
-            "limits-by-uplink",
-            Direction.TX.value,
-            f"egress limits ({limited}) apply separately on each of the {len(state.uplinks)} uplinks: a pod that "
-            "sends through several can exceed its limit",
-        )
 
 
 def _shared_capacity(uplinks: Sequence[UplinkFacts], totals: Totals) -> PerDirection[int | None]:

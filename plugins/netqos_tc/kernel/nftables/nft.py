@@ -1,9 +1,7 @@
 """Build nfnetlink requests for nftables, and decode the managed table's chains, rules and elements. No I/O.
 
-The table itself is created from text through libnftables. Map elements are not, because the library identifies a cgroup
-only by path: it cannot delete the element of a removed cgroup, it always looks under /sys/fs/cgroup, and on a host
-that also mounts cgroup v1 it may list an id as another file with the same inode number. Netlink messages are exact, and
-each element gets its own error.
+The table itself is created from text through libnftables. Map elements are written as netlink messages, so that each
+element gets its own error.
 
 Layouts are from include/uapi/linux/netfilter/{nfnetlink,nf_tables}.h.
 """
@@ -23,9 +21,10 @@ from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg, nftsocke
 
 from netqos.linux import netlink, nft_compat
 from netqos.linux.netlink import Message, Request, attributes, build, each_attribute, nested, text
+from netqos_tc.classifier import unnamed
 from netqos_tc.kernel.tc.messages import NftObjectMessage
 from netqos_tc.model.handles import EDGE_TABLE, KINDS, RULES_MAP, SET_NAME, TABLE, minor_of
-from netqos_tc.model.keys import ElementKey, ElementMap
+from netqos_tc.model.keys import CGROUP_MAPS, ElementKey, ElementMap
 from netqos_tc.model.specs import ChainSpec, ElementSpec, ForeignNftObject, RuleSpec
 
 NFPROTO_INET: Final = 1
@@ -52,6 +51,7 @@ RULE_EXPRESSIONS: Final = 4
 _RULE_USERDATA: Final = 7
 _SET_NAME: Final = 2
 SET_FLAGS: Final = 3
+_SET_KEY_LENGTH: Final = 5
 _ANONYMOUS: Final = 1
 _MAP: Final = 8
 _OBJECT_NAME: Final = 2  # also NFTA_FLOWTABLE_NAME
@@ -341,8 +341,14 @@ def read_set(message: Message) -> ForeignNftObject | None:
 
 def outdated_sets(messages: Iterable[Message]) -> frozenset[str]:
     """Return the names of the sets and maps that must be declared again (`netqos.linux.nft_compat`)."""
-    outdated = (read_set(message) for message in messages if nft_compat.is_outdated(nft_attributes(message)))
+    outdated = (read_set(message) for message in messages if _is_outdated(nft_attributes(message)))
     return frozenset(named.name for named in outdated if named)
+
+
+def _is_outdated(parts: Mapping[int, bytes]) -> bool:
+    is_cgroup_map = any(which.value == text(parts[_SET_NAME]) for which in CGROUP_MAPS.values())
+    holds_ids = is_cgroup_map and number(parts.get(_SET_KEY_LENGTH)) > unnamed.CGROUP_KEY_BYTES
+    return holds_ids or nft_compat.is_outdated(parts)
 
 
 def read_addresses(message: Message) -> list[str]:
@@ -411,13 +417,16 @@ def _element_request(
 def _element_key(key: ElementKey) -> dict[str, object]:
     if isinstance(key.value, str):
         return nested(NFTA_DATA_VALUE=ipaddress.ip_address(key.value).packed)
-    return nested(NFTA_DATA_VALUE=key.value.to_bytes(8, sys.byteorder))
+    return nested(NFTA_DATA_VALUE=key.value.to_bytes(unnamed.CGROUP_KEY_BYTES, sys.byteorder))
 
 
 @lru_cache(maxsize=4096)
 def _read_key(which: ElementMap, value: bytes) -> str | int:
-    """Decode an address as text, or a cgroup id, which is in host byte order."""
-    return str(ipaddress.ip_address(value)) if which.depth is None else int.from_bytes(value, sys.byteorder)
+    """Decode an address as text, or a cgroup's key, which is in host byte order. An outdated map holds the id."""
+    if which.depth is None:
+        return str(ipaddress.ip_address(value))
+    key = int.from_bytes(value, sys.byteorder)
+    return key if len(value) == unnamed.CGROUP_KEY_BYTES else unnamed.cgroup_key(key)
 
 
 def _signed(value: bytes | None) -> int:

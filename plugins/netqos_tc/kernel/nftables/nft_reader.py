@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from netqos.linux.netlink import Message, NetlinkSocket, Request, RequestFailed
-from netqos_tc.classifier import matches, script, table, thin_flows
+from netqos_tc.classifier import matches, script, table
 from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.kernel.nftables import nft
 from netqos_tc.kernel.nftables.rule_digests import RuleDigests
@@ -25,7 +25,7 @@ from netqos_tc.model.specs import (
     TableSpec,
 )
 
-_SETS: Final = frozenset({*table.NODE_SETS, *thin_flows.SETS})
+_SETS: Final = frozenset({*table.NODE_SETS, *table.METER_SETS})
 _MAPS: Final = frozenset({*(which.value for which in table.maps(cgroups=True)), handles.RULES_MAP})
 
 

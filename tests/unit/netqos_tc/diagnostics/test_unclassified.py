@@ -80,7 +80,9 @@ def test_ingress_and_egress_have_separate_findings() -> None:
         "claimed-unclassed-ingress": "at least 10 packets to the pod's address arrived unclassified",
     }
     text = INBOUND.setup_text("t", {7: "", 9: ""})
-    assert "iif { 7, 9 } oif != { 7, 9 } meta priority & 0xffff0000 != 0x4e520000 update @beside4" in text
+    uplinks = "{ 0x40000007, 0x40000009 }"
+    devices = f"iif | 0x40000000 == {uplinks} oif | 0x40000000 != {uplinks}"
+    assert f"{devices} meta priority & 0xffff0000 != 0x4e520000 update @beside4" in text
 
 
 def test_addresses_map_to_known_pods_per_direction() -> None:

@@ -66,7 +66,7 @@ def test_any_other_tunnel_gets_a_tree_for_the_limits_and_a_warning(changes, hook
     assert not keys(layout, ProgramKey)
     assert RootKey(9) in layout.specs
     assert 9 not in layout.adjustable
-    assert codes(layout) == ["tunnel-hides-levels", "limits-by-uplink"]
+    assert codes(layout) == ["tunnel-hides-levels"]
 
 
 def test_only_the_option_creates_limiters():

@@ -22,6 +22,7 @@ from netqos.testing import states
 from netqos.testing.states import G, M
 from netqos.testing.strategies import NAMES, desired_states
 from netqos_tc.classifier.table import CRITICAL_OWNER, owner_of
+from netqos_tc.classifier.unnamed import cgroup_key
 from netqos_tc.htb import params
 from netqos_tc.htb.classids import names_of
 from netqos_tc.model import handles
@@ -473,8 +474,10 @@ def test_host_network_pods_are_classified_by_cgroup_only() -> None:
     model = kernel()
     made = apply_state(model, desired)
     assert model.observe().elements == {
-        ElementKey(ElementMap.CG3, 77): ElementSpec(minor=leaf_of(model, "ns/agent"), owner=hosted.uid),
-        ElementKey(ElementMap.CG2, 5): ElementSpec(minor=handles.CRITICAL, owner=CRITICAL_OWNER),
+        ElementKey(ElementMap.CG3, cgroup_key(77)): ElementSpec(
+            minor=leaf_of(model, "ns/agent"), owner=hosted.uid
+        ),
+        ElementKey(ElementMap.CG2, cgroup_key(5)): ElementSpec(minor=handles.CRITICAL, owner=CRITICAL_OWNER),
     }
     codes = {
         (finding.code, finding.subject) for finding in made.findings if finding.subject.startswith("pod")

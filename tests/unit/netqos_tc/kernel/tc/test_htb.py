@@ -163,7 +163,7 @@ def test_filters_are_deleted_by_parent_preference_and_chain() -> None:
     [
         ElementKey(ElementMap.TX4, "10.88.0.10"),
         ElementKey(ElementMap.TX6, "fd00::1"),
-        ElementKey(ElementMap.CG3, 2**40 + 7),
+        ElementKey(ElementMap.CG3, 2**31 + 7),
     ],
 )
 @pytest.mark.parametrize("owner", ["u", "workload:web", "x" * 120])
