@@ -62,6 +62,7 @@ class TerwayBackend(FileSet):
             enforces=frozenset(Direction),
             lends=False,
             can_clean_up=True,
+            expected_findings=frozenset({"class-set-by-others"}),  # the filter of terway-qos
             findings=() if has_net_cls else (findings.NO_NET_CLS,),
         )
 

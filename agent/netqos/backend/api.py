@@ -46,6 +46,8 @@ class Capabilities:
         shared_limits: It enforces `DesiredPod.shared_limit`.
         can_clean_up: It can remove its objects even while it is not `available`.
         degraded: Why it runs here only with a workaround, if it does. `backends: [auto]` then prefers another.
+        expected_findings: The codes of the findings about the host that are no problem while it is enabled, because
+            it works with the software that they report.
     """
 
     available: bool
@@ -64,6 +66,7 @@ class Capabilities:
     shared_limits: bool = False
     can_clean_up: bool = False
     pulls_up_to_bps: float = 0
+    expected_findings: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,7 +23,7 @@ from netqos.engine.node.hints import as_observing
 from netqos.engine.node.pulls import with_pulls
 from netqos.engine.pods.cache import PodCache
 from netqos.host.clock import Clock
-from netqos.host.network.bypass import REDIRECT_CODES, TERWAY_FILTER_CODE
+from netqos.host.network.bypass import REDIRECT_CODES
 from netqos.model.completeness import Completeness, with_completeness
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
 from netqos.model.desired import MAX_OVERLOADING_PODS, NOTHING, DesiredPod, DesiredState
@@ -35,7 +35,7 @@ from netqos.model.levels import Direction
 from netqos.model.mode import ModeLabel
 from netqos.model.plan import ApplyResult, Plan
 from netqos.model.traffic import Unit
-from netqos.runtime.backends.choice import TERWAY, Choice, why_pods_need_ebpf
+from netqos.runtime.backends.choice import Choice, why_pods_need_ebpf
 from netqos.runtime.backends.registry import BackendSet
 from netqos.runtime.backends.runner import BackendRunner
 from netqos.runtime.backends.standby import Standby
@@ -177,8 +177,6 @@ class Reconciler:
         waiting = self._waiting
         self._waiting = []
         desired, delivered = await self._prepare()
-        if self._pulls_up_to_bps() != self._composed_for_pulls:
-            desired, delivered = await self._prepare()
         results: dict[str, ApplyResult] = {}
         if self.mode.is_enforcing:
             await self._enforce(desired, results, forced=bool(waiting))
@@ -198,7 +196,8 @@ class Reconciler:
         enabled = await self._select_backends()
         for runner in self.backend_set.runners.values():
             await runner.probe()
-        desired = self._desired_now()
+        self._choose_mode()
+        desired = self._desired()
         if self.mode.is_observing:
             desired = NOTHING
         elif not self.mode.is_enforcing:
@@ -247,9 +246,9 @@ class Reconciler:
         )
 
     async def _prepare(self) -> tuple[DesiredState, Completeness]:
-        """Read the inputs, and choose the mode and the backends for them."""
-        desired = self._desired_now()
+        """Choose the mode and the backends, and then compute the desired state for what those backends can do."""
         delivered = self.inputs.delivered.value
+        self._choose_mode()
         self.mode.commit()
         await self._select_backends()
         self.backend_set.commit()
@@ -257,7 +256,7 @@ class Reconciler:
             for runner in self.backend_set.runners.values():
                 if not runner.cannot_run:
                     await runner.probe()
-        return desired, delivered
+        return self._desired(), delivered
 
     def _pulls_up_to_bps(self) -> dict[str, float] | None:
         """Return what `node.hostIngress: auto` depends on, or None without it. A backend that stands in counts too."""
@@ -336,15 +335,18 @@ class Reconciler:
 
     def _host_findings(self) -> tuple[Finding, ...]:
         """Return the findings about the host, except those that do not concern the backends in use."""
-        findings = self.inputs.node.value.findings
-        if TERWAY in self.choice.names:
-            findings = tuple(finding for finding in findings if finding.code != TERWAY_FILTER_CODE)
-        probed = [runner.capabilities for runner in self.backend_set.runners.values()]
-        if probed and all(
-            capabilities is not None and capabilities.sees_redirects for capabilities in probed
+        runners = self.backend_set.runners
+        harmless_codes: set[str] = set()
+        for name, runner in runners.items():
+            if name in self.choice.names and runner.capabilities is not None:
+                harmless_codes |= runner.capabilities.expected_findings
+        if runners and all(
+            runner.capabilities and runner.capabilities.sees_redirects for runner in runners.values()
         ):
-            return tuple(finding for finding in findings if finding.code not in REDIRECT_CODES)
-        return findings
+            harmless_codes |= REDIRECT_CODES
+        return tuple(
+            finding for finding in self.inputs.node.value.findings if finding.code not in harmless_codes
+        )
 
     def _host_ingress_findings(self) -> list[Finding]:
         """Report that no backend can shape the host's downloads, unless one has given its own reason."""
@@ -370,9 +372,11 @@ class Reconciler:
             "use the ebpf backend, or tc on Linux 5.16 or newer; or set node.hostIngress: off",
         )
 
-    def _desired_now(self) -> DesiredState:
-        """Update the mode, and return the state to enforce, which says how much of it depends on a missing source."""
+    def _choose_mode(self) -> None:
         self.mode.choose(self.inputs.settings.value.mode, self.inputs.mode_label.value)
+
+    def _desired(self) -> DesiredState:
+        """Return the state to enforce, which says how much of it depends on a missing source."""
         desired = self._compose().desired
         return desired if desired.complete else with_completeness(desired, self.completeness)
 

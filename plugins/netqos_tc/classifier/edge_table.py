@@ -1,14 +1,50 @@
 """Define the netdev table at the uplinks' edge, for packets that `inet netqos` cannot classify in time.
 
-Pods on ipvlan or macvlan never pass the node's IP hooks, so they are classified by address at their parent device.
+These are the chains of a node that shapes its image pulls and has the one uplink eth0, with ifindex 2. The rules for
+IPv6 and for the ports 80 and 5000 are left out. SENT and RECEIVED stand for a connection's addresses and ports, with
+the remote end first. 4e51:10f and 4e51:10d are the host's egress classes, and the map `leaves` turns 4e51:10f into
+the IFB's leaf for downloads.
 
-A packet for a socket of the host is past every qdisc before its socket is known. So the egress hook records the class
-of each connection that sends, under the addresses and ports that it has on the wire, and the ingress hook looks that
-up. NAT does not matter there. A connection that is not recorded, for whatever reason, is not touched.
+    chain out2 {           # egress hook of eth0; see `_outgoing`
+        tcp dport 443 jump downloads_out
+    }
+    chain downloads_out {  # records the connections of the host, but not those of pods or critical services
+        meta priority 4e51:10f tcp flags & (syn | rst) == 0 update @host4 { SENT } accept
+        meta priority 4e51:10d tcp flags & (syn | rst) == 0 update @host4 { SENT } accept
+    }
+    chain in2 {            # ingress hook of eth0; see `_incoming`
+        meta l4proto != 50 th dport != 4500 counter name received
+        tcp sport 443 jump downloads_in
+    }
+    chain downloads_in {   # leaves a packet alone unless its connection is recorded
+        RECEIVED @host4 goto host4_in
+    }
+    chain host4_in {       # shapes only a connection that is faster than a thin one; see `_host_in`
+        meta length > 128 update @meter4 { RECEIVED limit rate over 32000 bytes/second burst 32000 bytes }
+            update @bulk4 { RECEIVED }
+        RECEIVED @bulk4 meta priority set 4e51:10f meta priority set meta priority map @leaves goto to_ifb
+        counter name thin
+    }
+    chain to_ifb {         # probes the IFB ten times a second, and forwards only while it exists; see `_redirect`
+        meta protocol != @alive meta priority set meta priority ^ 0x00010000
+            dup to numgen random mod 1 offset 1313996800 meta priority set meta priority ^ 0x00010000
+        meta protocol @alive counter name redirected fwd to numgen random mod 1 offset 1313996800
+    }
+    chain heartbeat {      # egress hook of the IFB; answers the probe
+        meta priority & 0xffff0000 == 0x4e530000 update @alive { meta protocol } drop
+    }
 
-A classified incoming packet is forwarded to the IFB, which returns it to its device behind the ingress hook.
+The host's downloads need this detour, because a packet for a socket of the host is past every qdisc before its socket
+is known. So the egress hook records the class of each connection that sends, under the addresses and ports that it has
+on the wire, and the ingress hook looks that up. NAT does not matter there. The IFB, whose ifindex is 1313996800,
+returns a packet to its device behind the ingress hook.
 
-The table also redirects at the egress hook of a pod's device where a CNI's `ingress` qdisc excludes clsact.
+Other nodes have further chains, for three kinds of workloads:
+
+- A host-network pod's connections are recorded in the same way, each with the pod's class (`_learn`, `_workload_in`).
+- Pods on ipvlan or macvlan never pass the node's IP hooks, so they are classified by address at their parent device
+  (`_by_address`, `_pod_in`).
+- Where a CNI's `ingress` qdisc excludes clsact, a chain on the egress hook of the pod's device does the redirect.
 
 The control loop averages the bytes of the host's slow connections (`THIN`) over 2 s before it reserves capacity for
 them, because the start of every download would otherwise take L0's guarantee away for seconds.

@@ -21,7 +21,6 @@ REDIRECT_CODES = frozenset({"redirect-bypass", "program-may-bypass"})
 """The findings that concern only a backend that classifies with nftables."""
 
 TERWAY_FILTER = "terway_qos"
-TERWAY_FILTER_CODE = "class-set-by-others"
 
 _MAX_LISTED = 3
 _UNCLASSIFIED = (
@@ -76,7 +75,7 @@ def terway_filters(seen: ScanResult) -> tuple[Finding, ...]:
                 "priority, so the tc backend's egress levels and limits miss all pods"
             )
             hint = f"use `backends: [terway]`; or stop terway-qos, and then run `{'; '.join(commands)}`"
-            filter_findings.append(warning(TERWAY_FILTER_CODE, device.name, message, hint=hint))
+            filter_findings.append(warning("class-set-by-others", device.name, message, hint=hint))
     return tuple(filter_findings)
 
 
