@@ -20,6 +20,7 @@ from netqos.rig.probes import start_echo
 from netqos.testing import states
 from netqos.testing.harness import converge
 from netqos.testing.states import M
+from netqos_tc.classifier.unnamed import cgroup_key
 from netqos_tc.model.keys import ElementKey, ElementMap, TableKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import ElementSpec, TableSpec
@@ -118,7 +119,7 @@ async def test_cgroup_elements_follow_the_support_for_cgroup_matches(
     service = replace(states.pod("prod/host", Level.L1, cgroup="/a.slice", host_network=True), cgroup_id=4711)
     desired = states.node((*DESIRED.pods, service), uplinks=(UPLINK,))
     await converge(backend, desired)
-    element = ElementKey(ElementMap.CG1, 4711)
+    element = ElementKey(ElementMap.CG1, cgroup_key(4711))
     assert element in (await backend.observe()).ours
     for cgroups in (False, True):
         backend._features = replace(features, cgroups=cgroups)

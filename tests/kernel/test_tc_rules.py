@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import socket
 import struct
 import time
@@ -452,7 +453,7 @@ LONG = ports(5101, 5103, 5105, (5110, 5119), 5121, 5123)
 
 
 def sets(node: ShapedNode) -> int:
-    return node.rig.node.run(["nft", "list", "sets"]).stdout.count("set s")
+    return len(re.findall(f"set {handles.SET_NAME}", node.rig.node.run(["nft", "list", "sets"]).stdout))
 
 
 @pytest.mark.parametrize("direction", [TX, RX])

@@ -51,7 +51,7 @@ def test_in_a_container_a_pod_is_matched_by_its_containers() -> None:
         ("not-enforced-cgroup", "pod nginx")
     ]
     everywhere = collect(node, CgroupMatchSupport(), ingress=False)
-    assert {key.value for key in everywhere.owners} == {70, 73, 74, 75}
+    assert {key.value for key in everywhere.owners} == set(map(cgroup_key, (70, 73, 74, 75)))
 
 
 def test_under_cgroup_v1_only_cgroups_without_a_foreign_classid_are_used() -> None:
