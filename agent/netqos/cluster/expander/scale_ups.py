@@ -163,7 +163,7 @@ def new_entry(
     overlaps: bool,
     now_s: float,
 ) -> Json:
-    """Build an entry without its pods. It names every field, because a second attempt merges it into the first one's."""
+    """Build an entry without its pods. It names every field, because a retry is merged into the first attempt."""
     return {
         "nodes": nodes,
         "target": target,
