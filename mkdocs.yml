@@ -34,11 +34,8 @@ validation:
   omitted_files: warn
   unrecognized_links: warn
 
-# rig.md and releasing.md only point to guides for contributors. Released code names both paths.
 not_in_nav: |
   /decisions/0*.md
-  /rig.md
-  /releasing.md
 
 nav:
   - Start:

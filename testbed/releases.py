@@ -19,18 +19,15 @@ def has_commit(commit: str) -> bool:
     return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
-def unpack(commit: str, folder: Path, *, whole: bool = False) -> dict[str, str]:
-    """Unpack the released source into `folder`, and return the environment in which Python imports it.
-
-    `whole` adds the rest of the repository, such as the benchmarks.
-    """
-    paths = () if whole else ("agent", "plugins", "docs", "daemonset")
+def unpack(commit: str, folder: Path) -> dict[str, str]:
+    """Unpack the released source into `folder`, and return the environment in which Python imports it."""
+    paths = ("agent", "plugins", "docs", "daemonset")
     archive = subprocess.run([*_GIT, "archive", commit, *paths], capture_output=True, check=False)
     if archive.returncode:
         raise Unavailable(f"the released commit {commit} is not in this checkout's history")
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
         tar.extractall(folder, **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))
-    return {"PYTHONPATH": f"{folder}/agent:{folder}/plugins" + (f":{folder}" if whole else "")}
+    return {"PYTHONPATH": f"{folder}/agent:{folder}/plugins"}
 
 
 def exceeds_verifier_limit(commit: str) -> bool:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
-from netqos.rig.checks.numbered import numbered_packets
 from netqos.rig.namespaces import NamespaceHandle
 from netqos.rig.stalls import Stall, StallWitness
+from testbed.checks.numbered import numbered_packets
 
 QUEUE_S = 0.05
 """A leaf qdisc without a limit holds at least 64 KiB, so the numbered packets take longer than this to fill it."""

@@ -10,10 +10,10 @@ from bench.harness.options import Options, say
 from bench.harness.process_cost import cpu_s
 from bench.harness.shapers import Case, running_daemon
 from netqos.model.levels import Level
-from netqos.rig.faults.link_storm import churn, flaps, storm
 from netqos.rig.node import Rig
 from netqos.rig.processes import Call
 from netqos.testing.states import M
+from testbed.faults.link_storm import churn, flaps, storm
 
 _PODS = {"web": Level.L0, "api": Level.L1, "batch": Level.L2}
 _CASE = Case(total_bps=200 * M, pods=_PODS)

@@ -13,12 +13,12 @@ from bench.compare.surface import ASKER, Enforcer, Policy, Reading
 from bench.harness.process_cost import cpu_s, resident_mib
 from netqos.model.levels import PerDirection
 from netqos.rig.analysis import Series
-from netqos.rig.checks.kernel_events import Watch
 from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.probes import Delays, start_echo
 from netqos.rig.processes import CommandFailed
 from netqos.rig.traffic import Traffic
+from testbed.checks.kernel_events import Watch
 
 _PROBE_S = 0.005
 

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 
 from netqos.linux.netlink import NetlinkSocket
 from netqos.linux.traffic_control import tc_requests
-from netqos.rig.checks.buffers import enlarge_receive_buffer
 from netqos.rig.node import Rig
 from netqos.rig.processes import Call
+from testbed.checks.buffers import enlarge_receive_buffer
 
 CASES = ((1, 1000.0), (1, 10_000.0), (10, 1000.0), (30, 200.0))
 """(pods, packets per second to each pod)."""

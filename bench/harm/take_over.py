@@ -14,11 +14,11 @@ from bench.harness.figures import Figure, Target, at_most
 from bench.harness.options import Options, say
 from bench.harness.shapers import Case
 from netqos.model.levels import Direction, Level
-from netqos.rig.checks.numbered import LossReport, numbered_packets
 from netqos.rig.daemon import Daemon
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
 from netqos.testing.states import M
+from testbed.checks.numbered import LossReport, numbered_packets
 
 _QUIET = "quiet"
 _BULK = "bulk"

@@ -16,10 +16,10 @@ from bench.harness.figures import Figure, at_most
 from bench.harness.options import Options, say
 from bench.harness.process_cost import resident_mib
 from netqos.rig.daemon import Daemon
-from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.server import ApiServer
+from testbed.faults.relay import Relay
 from testbed.setups.watching_node import EGRESS, cluster
 
 PODS = 500

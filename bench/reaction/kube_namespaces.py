@@ -12,11 +12,11 @@ from bench.harness.figures import Figure, at_most
 from bench.harness.options import Options
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon
-from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
 from testbed.apiserver.server import ApiServer
+from testbed.faults.relay import Relay
 from testbed.setups.watching_node import cluster
 
 _PODS = 500

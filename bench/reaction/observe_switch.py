@@ -17,9 +17,9 @@ from bench.harness.options import Options
 from netqos.model.mode import MODE_LABEL
 from netqos.rig.bpffs import private_bpffs
 from netqos.rig.daemon import Daemon
-from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from testbed.apiserver.kube import NODES, Kube
+from testbed.faults.relay import Relay
 from testbed.setups.watching_node import cluster
 from testbed.waiting import wait_until
 

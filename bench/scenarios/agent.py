@@ -10,10 +10,10 @@ from bench.scenarios.model import HOST, BusyService, Scenario, Service, Transfer
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon, Document, running, workload
-from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
+from testbed.faults.relay import Relay
 from testbed.permissions import ALL_LEVELS, L0_FOR_ALL
 from testbed.setups.watching_node import cluster
 

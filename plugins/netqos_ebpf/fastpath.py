@@ -7,7 +7,7 @@ from typing import Final
 
 from netqos.errors import Retryable
 from netqos.model.levels import Direction, PerLevel
-from netqos.model.traffic import Glance, Unit, UnitSample, Written
+from netqos.model.traffic import Unit, UnitSample, Written
 from netqos_ebpf.handle import DatapathHandle
 
 PACE_S: Final = 0.1
@@ -68,10 +68,6 @@ class LendingMonitor:
         """Return the interval of the samples. Only the headroom of busy ingress needs the loop's full speed."""
         is_busy = unit in self._headroom_bps and (self._headroom_bps[unit] or self._is_backlogged.get(unit))
         return 0.0 if is_busy else PACE_S
-
-    def glance(self, units: Collection[Unit]) -> tuple[Glance, ...]:  # noqa: ARG002 - deprecated
-        """Return an empty tuple."""
-        return ()
 
     def sample(self, units: Collection[Unit] | None = None) -> tuple[UnitSample, ...]:
         """Read the levels' counters and ceilings."""

@@ -11,7 +11,7 @@ from pyroute2.netlink import NETLINK_NETFILTER
 from netqos.linux import netlink
 from netqos.model.levels import PerLevel
 from netqos.model.quantities import bits_per_s, bytes_per_s
-from netqos.model.traffic import Glance, Unit, UnitSample
+from netqos.model.traffic import Unit, UnitSample
 from netqos_tc.htb.adjustable import AdjustableClasses
 from netqos_tc.kernel.query import Query
 from netqos_tc.kernel.tc import htb
@@ -59,11 +59,6 @@ class TcFastPath:
         """Return 0: a new ceiling applies from the next packet on."""
         del unit
         return 0.0
-
-    def glance(self, units: Collection[Unit]) -> tuple[Glance, ...]:
-        """Return nothing. Deprecated: the loop samples at every tick."""
-        del units
-        return ()
 
     def sample(self, units: Collection[Unit] | None = None) -> tuple[UnitSample, ...]:
         """Read the trees' counters. Raises `Retryable` if a tree is gone or another process changed its classes."""

@@ -15,7 +15,7 @@ from netqos.errors import NetqosError, Retryable
 from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.quantities import bits_per_s, bytes_per_s
-from netqos.model.traffic import Glance, Unit, UnitSample, Written
+from netqos.model.traffic import Unit, UnitSample, Written
 from netqos_terway import trial
 from netqos_terway.encode import global_text
 from netqos_terway.meter import Counts
@@ -76,11 +76,6 @@ class CeilingWriter:
         """Return one second, the period of terway-qos's own control loop."""
         del unit
         return WRITE_GAP_S
-
-    def glance(self, units: Collection[Unit]) -> tuple[Glance, ...]:
-        """Return nothing. Deprecated: the control loop calls `sample` at every tick."""
-        del units
-        return ()
 
     def sample(self, units: Collection[Unit] | None = None) -> tuple[UnitSample, ...]:
         """Return the latest counters; there are none without nftables or with several uplinks."""

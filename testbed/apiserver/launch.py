@@ -16,9 +16,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from netqos.rig.faults.certificates import write_private_key
 from netqos.rig.processes import tool_environment
 from testbed.apiserver.programs import Programs
+from testbed.faults.certificates import write_private_key
 
 START_TIMEOUT_S = 120.0
 STOP_TIMEOUT_S = 20.0

@@ -11,8 +11,8 @@ from contextlib import ExitStack, contextmanager
 from pyroute2 import IPRoute
 
 from netqos.linux import bpf
-from netqos.rig.faults.bpf import ForeignProgram
 from netqos.rig.node import Rig
+from testbed.faults.bpf import ForeignProgram
 from testbed.features import find
 from testbed.namespaces.ruleset import without_flows
 

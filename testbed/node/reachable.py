@@ -11,10 +11,10 @@ from types import SimpleNamespace
 from typing import NamedTuple
 
 from netqos.rig.devices import batch, default_via
-from netqos.rig.faults.relay import Relay
 from netqos.rig.namespaces import Namespace, scratch_folder
 from netqos.rig.processes import run_tool
 from testbed.environment import ROOT
+from testbed.faults.relay import Relay
 from testbed.node.cni import NETWORKS, Network
 from testbed.node.machine import Machine
 from testbed.node.programs import NodePrograms

@@ -15,7 +15,6 @@ from pathlib import Path
 
 from netqos.errors import NetqosError
 from netqos.rig.devices import NODE_MAC, WIRE_MAC, End, batch, create_veth, default_via, up_with
-from netqos.rig.faults.relay import Relay
 from netqos.rig.namespaces import Namespace, scratch_folder, sweep
 from netqos.rig.networks import NODE, OUTSIDE, UPLINK, WIRE
 from netqos.rig.node import sweep_cgroups
@@ -23,6 +22,7 @@ from testbed.apiserver.client import Api, ApiError
 from testbed.apiserver.crds import install_crd
 from testbed.apiserver.kube import NODES
 from testbed.apiserver.server import ApiServer
+from testbed.faults.relay import Relay
 from testbed.node.branches import sweep_branches
 from testbed.node.cni import NETWORKS, PODS, Network
 from testbed.node.machine import Machine

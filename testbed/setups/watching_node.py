@@ -10,8 +10,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from netqos.rig.daemon import Daemon
-from netqos.rig.faults.proxy import FaultProxy
-from netqos.rig.faults.relay import Relay
 from netqos.rig.namespaces import scratch_folder
 from netqos.rig.node import Rig
 from testbed.apiserver.crds import install_crd
@@ -19,6 +17,8 @@ from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
 from testbed.apiserver.programs import find_programs
 from testbed.apiserver.server import ApiServer
+from testbed.faults.proxy import FaultProxy
+from testbed.faults.relay import Relay
 
 EGRESS = "koordinator.sh/egress-bandwidth"
 

@@ -9,13 +9,13 @@ from typing import TypeVar
 
 import pytest
 
-from netqos.rig.faults.proxy import FaultProxy
 from testbed.apiserver.crds import install_crd
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.programs import Programs, find_programs
 from testbed.apiserver.server import ApiServer
 from testbed.conda.programs import PROGRAMS, client_folder, program
 from testbed.environment import Unavailable
+from testbed.faults.proxy import FaultProxy
 
 FIXTURES = frozenset({"apiserver_programs", "renderer", "upstream_programs"})
 

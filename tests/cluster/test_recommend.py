@@ -13,12 +13,12 @@ from netqos.cli.kubectl.commands.recommend.usage import read_usage
 from netqos.cli.kubectl.main import main
 from netqos.cluster.model.resources import CRON_JOBS, QUOTAS
 from netqos.model.levels import Direction
-from netqos.rig.faults.certificates import make_certificate
 from testbed import debian
 from testbed.apiserver.kube import pods_path
 from testbed.backfill import DAY_S, backfilled
 from testbed.cluster.objects import deployment, deployments_path, pod, template
 from testbed.conda.programs import program
+from testbed.faults.certificates import make_certificate
 from testbed.waiting import wait_until
 from tests.apiserver.fixtures import needed
 from tests.monitoring.gateway import gateway

@@ -12,11 +12,11 @@ import time
 import pytest
 
 from netqos.rig.daemon import netqosctl
-from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Traffic
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
+from testbed.faults.relay import Relay
 from testbed.waiting import eventually, wait_until
 from tests.compat import interface, release
 from tests.compat.release import FOLDER, LATEST
@@ -29,6 +29,8 @@ def test_capture_the_interface(tmp_path):
     command = [sys.executable, interface.__file__, str(tmp_path)]
     listed = subprocess.run(command, env=LATEST.unpack(tmp_path), capture_output=True, text=True, check=True)
     FIXTURES.mkdir(exist_ok=True)
+    for earlier in FIXTURES.parent.glob("*/interface.txt"):
+        earlier.unlink()
     (FIXTURES / "interface.txt").write_text(listed.stdout)
     shutil.copy(tmp_path / "daemonset/chart/values.yaml", FIXTURES)
 

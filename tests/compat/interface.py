@@ -20,28 +20,6 @@ PROGRAMS = {
     "kubectl-netqos": "netqos.cli.kubectl.main",
     "netqos-controller": "netqos.cluster.runtime.main",
 }
-ADAPTER_NAMES = ("tests.bench.baseline batch classify", "tests.bench.compare.surface KernelOnly Policy")
-"""Imported by the example in the released docs/comparison.md."""
-GUIDE_NAMES = {
-    "bench/compare/README.md": (
-        "bench.baseline batch classify",
-        "bench.compare.surface KernelOnly Policy",
-    ),
-    "testbed/namespaces/README.md": (
-        "netqos.rig.bpffs backend_sections",
-        "netqos.rig.buffered BufferedFlow",
-        "netqos.rig.checks.exchange",
-        "netqos.rig.daemon Daemon",
-        "netqos.rig.faults",
-        "netqos.rig.meter Meter",
-        "netqos.rig.namespaces Namespace reexec_in_user_namespace",
-        "netqos.rig.namespaces Namespace.run Namespace.popen Namespace.call Namespace.fork Namespace.entered",
-        "netqos.rig.networks NETWORKS Network",
-        "netqos.rig.node Rig Rig.pod Rig.add_pod Rig.add_distant_peer",
-        "netqos.rig.traffic Traffic",
-    ),
-}
-"""The modules and names that each guide for contributors offers. Releases had them in the manual."""
 
 
 def commands():
@@ -116,7 +94,6 @@ def python_names(docs):
     text = (docs / "writing-a-backend.md").read_text()
     for module, names in re.findall(r"^\| `(netqos\.[\w.]+)` \| (.+) \|$", text, re.MULTILINE):
         yield " ".join(["python", module, *_quoted(names)])
-    yield from (f"python {line}" for line in ADAPTER_NAMES)
 
 
 def without_python(root):

@@ -28,12 +28,8 @@ class Release:
 
     @property
     def fixtures(self):
-        """The folder of what this release offered and stored."""
+        """The folder of what this release stored."""
         return Path(__file__).parent / "released" / self.commit
-
-    @property
-    def interface(self):
-        return (self.fixtures / "interface.txt").read_text().splitlines()
 
     @property
     def ebpf_feature(self):
@@ -76,6 +72,11 @@ BEFORE_RESERVED_PODS = RELEASES[8]
 """0.8.0, the last release whose expander does not list the pods of a reservation."""
 
 
+def offered_interface():
+    """Return what the manual of the latest release offers to programs, as `interface.py` listed it."""
+    return (LATEST.fixtures / "interface.txt").read_text().splitlines()
+
+
 def each_of(releases):
     """Run a test once for each of these releases, as its argument `released`."""
     return pytest.mark.parametrize("released", releases, ids=lambda release: release.commit)
@@ -109,7 +110,3 @@ class DaemonWithoutBpf(Daemon):
     @property
     def command(self):
         return ["setpriv", "--bounding-set=-bpf,-sys_admin", *super().command]
-
-
-WITHDRAWN = set((Path(__file__).parent / "withdrawn.txt").read_text().split())
-"""The raw netlink codecs, which pyroute2 replaced: the only released names without an alias."""

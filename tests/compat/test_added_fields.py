@@ -15,7 +15,7 @@ from netqos.cli.kubectl.commands.status import from_agent
 from netqos.cli.older_daemons import decode_response
 from netqos.status.schema import base
 from tests.compat import clients
-from tests.compat.release import RELEASES, each_of
+from tests.compat.release import offered_interface
 from tests.unit.cli.daemon import running
 from tests.unit.status.sample import SampleAgent
 
@@ -25,8 +25,8 @@ LINES = (*clients.READING, "limit {pod} --egress 10M --for 5m", "limits --delete
 
 
 @pytest.fixture
-def netqosctl(released, monkeypatch, capsys):
-    keys = set(released.interface)
+def netqosctl(monkeypatch, capsys):
+    keys = set(offered_interface())
 
     def released_fields(model):
         name = type(model).__name__
@@ -38,7 +38,6 @@ def netqosctl(released, monkeypatch, capsys):
         yield partial(clients.netqosctl, socket, capsys)
 
 
-@each_of(RELEASES)
 @pytest.mark.parametrize("line", LINES)
 def test_a_command_works_without_the_newer_fields(netqosctl, line):
     overridden = json.loads(netqosctl("limits --json")[1])["overrides"][0]["uid"]
@@ -46,11 +45,10 @@ def test_a_command_works_without_the_newer_fields(netqosctl, line):
     assert (code, bool(out)) == (0, True), out
 
 
-@each_of(RELEASES)
-def test_json_output_invents_no_field_and_kubectl_netqos_reads_it(netqosctl, released):
+def test_json_output_invents_no_field_and_kubectl_netqos_reads_it(netqosctl):
     text = netqosctl("status --json")[1]
     level = json.loads(text)["directions"]["tx"]["levels"]["L0"]
-    assert {f"json LevelWire.{key}" for key in level} <= set(released.interface)
+    assert {f"json LevelWire.{key}" for key in level} <= set(offered_interface())
     assert from_agent(decode_response(text))["egress"]["total_bps"] > 0
 
 

@@ -4,8 +4,10 @@ import shutil
 import subprocess
 
 import pytest
+import yaml
 
 from testbed.manifests import CHART
+from tests.compat.interface import chart_values
 from tests.compat.release import RELEASES, each_of
 
 
@@ -16,7 +18,8 @@ def test_the_chart_renders_with_released_values_in_place_of_its_own(released, re
     chart = shutil.copytree(CHART, tmp_path / "netqos")
     shutil.copy(released.fixtures / "values.yaml", chart)
     switches = ("controller.enabled", "controller.expander.enabled", "monitoring.rules", "ebpf", "openshift")
-    enabled = [f"--set={key}=true" for key in switches if f"value {key}" in released.interface]
+    keys = set(chart_values(yaml.safe_load((released.fixtures / "values.yaml").read_text())))
+    enabled = [f"--set={key}=true" for key in switches if f"value {key}" in keys]
     command = [renderer / "helm", "template", "netqos", chart, "--kube-version=1.30.0", *enabled]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr

@@ -1,9 +1,9 @@
-"""The pages and sections that hints, alerts and comments name exist, also those of released versions."""
+"""The pages and sections that hints, alerts and comments name exist, also those of the latest release."""
 
 import re
 
 from testbed.environment import ROOT
-from tests.compat.release import RELEASES, each_of
+from tests.compat.release import LATEST
 from tests.packaging.project_files import headings
 
 REFERENCE = re.compile(r"\b((?:docs|daemonset|systemd)/[\w/-]+\.md)(?:#([\w-]+))?")
@@ -26,9 +26,8 @@ def missing_targets(source):
     )
 
 
-@each_of(RELEASES)
-def test_released_references_resolve(released, tmp_path):
-    released.unpack(tmp_path)
+def test_released_references_resolve(tmp_path):
+    LATEST.unpack(tmp_path)
     assert missing_targets(tmp_path) == []
 
 

@@ -15,12 +15,12 @@ from netqos.host.network.coexistence import RECHECK_S, SCANS_PER_CYCLE, Coexiste
 from netqos.linux import bpf
 from netqos.model.inputs import NO_CNI_LIMITER
 from netqos.model.levels import Direction, Level, PerDirection
-from netqos.rig.checks.exchange import Exchange, run_exchanges
-from netqos.rig.faults.bpf import ForeignProgram
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.probes import Path, outward
 from netqos_tc.model import handles
+from testbed.checks.exchange import Exchange, run_exchanges
+from testbed.faults.bpf import ForeignProgram
 from testbed.namespaces import foreign
 from testbed.namespaces.tc_node import ShapedNode, send, shaped_node
 

@@ -14,7 +14,6 @@ import pytest
 from netqos.model.desired import NOTHING
 from netqos.model.levels import Level
 from netqos.rig.daemon import Daemon, document, running, workload
-from netqos.rig.faults.link_storm import flaps, storm
 from netqos.rig.node import Rig
 from netqos.rig.probes import start_echo
 from netqos.testing import states
@@ -24,6 +23,7 @@ from netqos_tc.classifier.unnamed import cgroup_key
 from netqos_tc.model.keys import ElementKey, ElementMap, TableKey
 from netqos_tc.model.observed import TcObserved
 from netqos_tc.model.specs import ElementSpec, TableSpec
+from testbed.faults.link_storm import flaps, storm
 from testbed.namespaces.ruleset import without_flows
 from testbed.namespaces.tc_host import UPLINK, UplinkHost
 from testbed.namespaces.tc_node import connect

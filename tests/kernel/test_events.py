@@ -2,8 +2,8 @@ from __future__ import annotations
 
 import pytest
 
-from netqos.rig.checks.kernel_events import Watch
 from netqos.rig.node import Rig
+from testbed.checks.kernel_events import Watch
 
 pytestmark = pytest.mark.kernel("veth", "htb", "nft")
 

@@ -13,10 +13,10 @@ import pytest
 
 from netqos.errors import Unsupported
 from netqos.model.levels import Direction
-from netqos.rig.checks.exchange import Exchange, run_exchanges, transfer
 from netqos.rig.networks import NETWORKS, Attachment, Network
 from netqos.rig.node import Rig, cgroup_tree
 from netqos.rig.probes import Path, between, outward
+from testbed.checks.exchange import Exchange, run_exchanges, transfer
 
 pytestmark = pytest.mark.kernel("veth", "nft")
 

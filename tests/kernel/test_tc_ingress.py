@@ -19,7 +19,6 @@ from netqos.model.ids import IfName
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.plan import Plan
 from netqos.model.traffic import Unit
-from netqos.rig.checks.exchange import transfer
 from netqos.rig.networks import NETWORKS
 from netqos.rig.probes import between, start_echo
 from netqos.rig.traffic import Traffic
@@ -30,6 +29,7 @@ from netqos_tc.kernel.tc import bpf_classifier
 from netqos_tc.model import handles
 from netqos_tc.model.keys import ElementKey, ElementMap, RedirectKey
 from netqos_tc.model.specs import ElementSpec, RedirectSpec
+from testbed.checks.exchange import transfer
 from testbed.namespaces.ruleset import without_flows
 from testbed.namespaces.tc_host import make_backend
 from testbed.namespaces.tc_node import WIRE_PORT, ShapedNode, send, shaped_node

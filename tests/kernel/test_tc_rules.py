@@ -473,7 +473,7 @@ async def test_long_lists_become_shared_sets(direction: Direction) -> None:
             burst(node, "web", direction, remote=remote, count=10)
         counted = await sent(node, direction)
         assert (counted["web"], counted[f"web {direction.value} 0"]) == (30, 30)
-        one_set = "s" + node.rig.node.run(["nft", "list", "sets"]).stdout.split("set s")[1].split()[0]
+        one_set = re.search(handles.SET_NAME, node.rig.node.run(["nft", "list", "sets"]).stdout)[0]
         with pytest.raises(CommandFailed):
             node.nft(f"flush set inet netqos {one_set}")
         restarted = make_backend(node.rig.node)

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from netqos.rig.faults.proxy import FaultProxy
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
 from testbed.apiserver.programs import Programs
 from testbed.apiserver.server import ApiServer
+from testbed.faults.proxy import FaultProxy
 from tests.apiserver.fixtures import MakeProxy
 from tests.kube import bare
 from tests.kube.followed import Followed

@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from typing import Any
 
 from netqos.rig.daemon import Daemon
-from netqos.rig.faults.proxy import FaultProxy
-from netqos.rig.faults.relay import Relay
 from netqos.rig.networks import ROUTED, Network
 from netqos.rig.node import Rig
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
+from testbed.faults.proxy import FaultProxy
+from testbed.faults.relay import Relay
 
 EGRESS = "koordinator.sh/egress-bandwidth"
 EVENTS = "/apis/events.k8s.io/v1/namespaces"

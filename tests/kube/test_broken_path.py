@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from netqos.rig.faults.replies import Body, status
 from testbed.apiserver.crds import install_crd
+from testbed.faults.replies import Body, status
 from testbed.waiting import wait_until
 from tests.kube.bare import remove_crd
 

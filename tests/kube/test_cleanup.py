@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 
 from netqos.cli.commands.cleanup import IGNORE_INVALID
-from netqos.rig.faults.replies import CutBody, HalfBody
 from testbed.apiserver.client import Document
 from testbed.apiserver.kube import NODES, Kube, pods_path
 from testbed.apiserver.server import ApiServer
+from testbed.faults.replies import CutBody, HalfBody
 from testbed.manifests import CHART, by_name, helm, is_hook, kustomize
 from testbed.waiting import DEADLINE_S
 

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from netqos.rig.daemon import replace_text
-from netqos.rig.faults.replies import status
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
+from testbed.faults.replies import status
 from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, Node, fresh
 from tests.kube.site import site

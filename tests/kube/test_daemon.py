@@ -7,8 +7,8 @@ import time
 
 import pytest
 
-from netqos.rig.faults.replies import status
 from testbed.apiserver.kube import Kube
+from testbed.faults.replies import status
 from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, EVENTS, Node, fresh
 

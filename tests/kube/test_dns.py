@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from netqos.rig.faults.certificates import NAME
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
+from testbed.faults.certificates import NAME
 from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, Node, fresh
 from tests.kube.nameserver import ANSWERS, SERVFAIL, SILENT, NameServer

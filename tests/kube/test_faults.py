@@ -16,8 +16,12 @@ import pytest
 
 from netqos.kube.reflector import Reflector, ReflectorTiming
 from netqos.model.inputs import Freshness
-from netqos.rig.faults.proxy import FaultProxy
-from netqos.rig.faults.replies import (
+from netqos.runtime.startup.supervisor import YOUNG_OBJECTS
+from testbed.apiserver.kube import NODES, Kube
+from testbed.apiserver.launch import write_kubeconfig
+from testbed.apiserver.server import ApiServer
+from testbed.faults.proxy import FaultProxy
+from testbed.faults.replies import (
     Body,
     CutBody,
     HalfBody,
@@ -29,10 +33,6 @@ from netqos.rig.faults.replies import (
     gone,
     status,
 )
-from netqos.runtime.startup.supervisor import YOUNG_OBJECTS
-from testbed.apiserver.kube import NODES, Kube
-from testbed.apiserver.launch import write_kubeconfig
-from testbed.apiserver.server import ApiServer
 from testbed.waiting import eventually
 from tests.apiserver.fixtures import MakeProxy
 from tests.kube.conftest import Follow

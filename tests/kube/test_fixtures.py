@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from netqos.rig.faults.replies import status
 from netqos.rig.namespaces import sweep_folders
 from testbed.apiserver.client import Api, ApiError
 from testbed.apiserver.kube import NODES, Kube, pods_path
@@ -17,6 +16,7 @@ from testbed.apiserver.programs import Programs
 from testbed.apiserver.server import ApiServer
 from testbed.apiserver.tokens import claims_of, resign
 from testbed.environment import ROOT
+from testbed.faults.replies import status
 from tests.apiserver.fixtures import MakeProxy
 
 

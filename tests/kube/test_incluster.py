@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from netqos.rig.faults.replies import status
 from testbed.apiserver.kube import Kube
+from testbed.faults.replies import status
 from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, Node, fresh
 from tests.kube.site import site

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from netqos.rig.daemon import Daemon
-from netqos.rig.faults.certificates import make_certificate
-from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from netqos.rig.processes import run_tool
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.launch import write_kubeconfig
+from testbed.faults.certificates import make_certificate
+from testbed.faults.relay import Relay
 from testbed.manifests import DAEMONSET, by_name, helm, kustomize, with_component
 from testbed.waiting import eventually, wait_until
 

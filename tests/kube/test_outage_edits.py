@@ -13,8 +13,8 @@ import pytest
 
 from netqos.model.levels import Direction
 from netqos.rig.daemon import netqosctl
-from netqos.rig.faults.replies import status
 from testbed.apiserver.kube import Kube
+from testbed.faults.replies import status
 from testbed.rates import at_most
 from testbed.waiting import wait_until
 from tests.kernel.flood import assert_flood

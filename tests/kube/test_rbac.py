@@ -12,9 +12,6 @@ import yaml
 
 from netqos.kube.node_keys import STATUS_KEY
 from netqos.rig.daemon import Daemon
-from netqos.rig.faults.proxy import FaultProxy
-from netqos.rig.faults.relay import Relay
-from netqos.rig.faults.replies import gone
 from netqos.rig.node import Rig
 from testbed.apiserver.client import Document
 from testbed.apiserver.crds import install_crd
@@ -23,6 +20,9 @@ from testbed.apiserver.launch import write_kubeconfig
 from testbed.apiserver.programs import Programs
 from testbed.apiserver.server import ApiServer
 from testbed.apiserver.tokens import claims_of
+from testbed.faults.proxy import FaultProxy
+from testbed.faults.relay import Relay
+from testbed.faults.replies import gone
 from testbed.manifests import DAEMONSET, by_name, helm, kustomize, with_component
 from testbed.waiting import wait_until
 from tests.apiserver.fixtures import MakeProxy

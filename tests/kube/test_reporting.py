@@ -7,8 +7,8 @@ import json
 import pytest
 
 from netqos.kube.node_keys import STATUS_KEY
-from netqos.rig.faults.replies import Body, status
 from testbed.apiserver.kube import NODES, RBAC, Kube
+from testbed.faults.replies import Body, status
 from testbed.waiting import wait_until
 from tests.kube.kubenode import EGRESS, EVENTS, Node, fresh
 

@@ -6,8 +6,8 @@ import subprocess
 
 import pytest
 
-from netqos.rig.faults.replies import Body, NoAnswer, status
 from testbed.apiserver.kube import Kube
+from testbed.faults.replies import Body, NoAnswer, status
 from tests.kube.kubenode import EGRESS, Node
 
 pytestmark = pytest.mark.kernel("htb", "nft")

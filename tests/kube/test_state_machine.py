@@ -12,12 +12,12 @@ from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 
-from netqos.rig.faults.proxy import FaultProxy
-from netqos.rig.faults.replies import Body, CutBody, HalfBody, HangUp, gone, status
 from testbed.apiserver.client import ApiError
 from testbed.apiserver.kube import Kube, pods_path
 from testbed.apiserver.launch import write_kubeconfig
 from testbed.apiserver.server import ApiServer
+from testbed.faults.proxy import FaultProxy
+from testbed.faults.replies import Body, CutBody, HalfBody, HangUp, gone, status
 from tests.apiserver.fixtures import MakeProxy
 from tests.kube.followed import Followed
 

@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
-from netqos.rig.faults.replies import status
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.server import ApiServer
+from testbed.faults.replies import status
 from testbed.waiting import wait_until
 from tests.kube.conftest import Follow
 from tests.kube.kubenode import EGRESS, Node, fresh

@@ -10,8 +10,8 @@ import urllib3
 from prometheus_client.parser import text_string_to_metric_families
 
 from netqos.host.clock import SystemClock
-from netqos.rig.faults.replies import Body, Silence, gone
 from testbed.apiserver.kube import Kube
+from testbed.faults.replies import Body, Silence, gone
 from tests.kube.followed import Followed, checkpoints_in
 
 pytestmark = pytest.mark.timeout(240)

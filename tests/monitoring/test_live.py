@@ -16,12 +16,12 @@ from netqos.cli.demo.scenario import build_scenario
 from netqos.cli.demo.stage import build_stage
 from netqos.model.evidence import TrafficVerdict
 from netqos.model.levels import Direction
-from netqos.rig.faults.relay import Relay
 from testbed import debian
 from testbed.apiserver.kube import pods_path
 from testbed.cluster.controllers import Controllers
 from testbed.cluster.objects import Objects, pod
 from testbed.cluster.plane import Plane
+from testbed.faults.relay import Relay
 from testbed.waiting import wait_until
 from tests.apiserver.fixtures import needed
 from tests.monitoring.files import DASHBOARD, FAULTS, RECORDS

@@ -7,8 +7,8 @@ import contextlib
 import pytest
 
 from netqos.model.levels import Direction
-from netqos.rig.checks.numbered import numbered_packets
 from netqos.rig.daemon import NotReachable
+from testbed.checks.numbered import numbered_packets
 from testbed.manifests import helm, is_for_cleanup, kustomize
 from testbed.node.cluster import NAMESPACE
 from testbed.node.load import Load

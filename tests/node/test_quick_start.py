@@ -17,11 +17,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from netqos.rig.faults.relay import Relay
 from netqos.rig.meter import Meter, Source
 from netqos.rig.traffic import Traffic
 from testbed.apiserver.kube import CORE, NODES, Kube
 from testbed.environment import ROOT
+from testbed.faults.relay import Relay
 from testbed.namespaces.thin_flows import Exchange, thin_flow
 from testbed.node.cluster import Cluster
 from testbed.node.footprint import footprint

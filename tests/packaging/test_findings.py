@@ -18,7 +18,6 @@ from tests.packaging.project_files import tracked_files
 
 PAGE = ROOT / "docs" / "findings.md"
 ROW = re.compile(r"^\| `([a-z0-9-]+)` \| ([a-z, ]+) \|", re.MULTILINE)
-RETIRED = re.compile(r"^\| `([a-z0-9-]+)` \| [a-z, ]+ \| no longer raised", re.MULTILINE | re.IGNORECASE)
 CODE = re.compile(r"[a-z0-9]+(-[a-z0-9]+)+")
 SEVERITIES = {"error", "warning", "info"}
 DIRECTIONS = {direction.pod_word for direction in Direction}
@@ -99,9 +98,7 @@ def described() -> dict[str, set[str]]:
 def test_every_finding_is_described_and_no_other() -> None:
     made = {code for tree in makers() for code in codes(tree)}
     made |= {code for tree in makers() for code, _ in severities(tree)}
-    retired = set(RETIRED.findall(PAGE.read_text(encoding="utf-8")))
-    assert set(described()) == (made - NO_CODES) | retired
-    assert retired.isdisjoint(code for tree in makers() for code, _ in severities(tree))
+    assert set(described()) == made - NO_CODES
     assert made >= NO_CODES
 
 

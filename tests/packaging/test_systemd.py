@@ -47,12 +47,7 @@ def values(section: str) -> dict[str, str]:
     return dict(parser[section])
 
 
-@pytest.mark.parametrize("drop_in", ["", "ebpf.conf"])
-def test_systemd_accepts_every_line(unit: Path, drop_in: str) -> None:
-    if drop_in:
-        folder = unit.with_name(f"{unit.name}.d")
-        folder.mkdir()
-        (folder / drop_in).write_text(UNIT.with_name(drop_in).read_text())
+def test_systemd_accepts_every_line(unit: Path) -> None:
     done = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", str(unit)],
         capture_output=True,

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from netqos.model.levels import Direction, Level
-from netqos.rig.checks.exchange import Exchange
 from netqos.rig.daemon import Daemon, running, workload
 from netqos.rig.networks import NETWORKS, ROUTED, Network
 from netqos.rig.node import Rig
+from testbed.checks.exchange import Exchange
 from testbed.namespaces.line import limit_line
 
 M = 1_000_000

@@ -14,10 +14,10 @@ import pytest
 
 from netqos.errors import Unsupported
 from netqos.model.levels import Direction, Level
-from netqos.rig.checks.exchange import Exchange, run_exchanges, transfer
 from netqos.rig.meter import tcp_framing
 from netqos.rig.probes import between, outward
 from netqos.rig.traffic import Datagrams, Flow, Traffic
+from testbed.checks.exchange import Exchange, run_exchanges, transfer
 from testbed.namespaces.line import MAX_PACKET_BYTES
 from testbed.rates import assert_rates, shares
 from testbed.waiting import eventually

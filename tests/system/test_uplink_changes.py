@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from netqos.model.levels import Level
-from netqos.rig.checks.exchange import Exchange, run_exchanges
 from netqos.rig.daemon import Daemon, document, running, workload
 from netqos.rig.namespaces import Namespace
 from netqos.rig.networks import NETWORKS, NODE, OUTSIDE, SECOND_WIRE, WIRE, Network
 from netqos.rig.node import Rig
 from netqos.rig.probes import outward
+from testbed.checks.exchange import Exchange, run_exchanges
 from testbed.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.kernel("htb", "nft", "bridge")

@@ -20,7 +20,7 @@ from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.plan import ApplyResult, ObservedState, Plan
-from netqos.model.traffic import Glance, Unit, UnitSample, Written
+from netqos.model.traffic import Unit, UnitSample, Written
 
 API_VERSION = 1
 
@@ -129,10 +129,6 @@ class FastPath(Protocol):
 
     def pace_s(self, unit: Unit) -> float:
         """Return the shortest useful interval between two samples of the unit; 0 for the loop's own interval."""
-        ...
-
-    def glance(self, units: Collection[Unit]) -> tuple[Glance, ...]:
-        """Return an empty tuple. Deprecated: the agent no longer calls this method."""
         ...
 
     def sample(self, units: Collection[Unit] | None = None) -> tuple[UnitSample, ...]:

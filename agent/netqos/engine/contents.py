@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from typing import overload
 
 from netqos.model.ids import WORKLOAD_PREFIX
 
@@ -18,22 +17,13 @@ def json_table(entries: Mapping[str, object]) -> bytes:
     return f"{{\n{lines}\n}}\n".encode() if lines else b"{}\n"
 
 
-@overload
-def merge_json_tables(existing: bytes, wanted: bytes) -> bytes: ...
-@overload
-def merge_json_tables(*, found: bytes, wanted: bytes) -> bytes: ...
-def merge_json_tables(
-    existing: bytes | None = None, wanted: bytes | None = None, *, found: bytes | None = None
-) -> bytes:
+def merge_json_tables(existing: bytes, wanted: bytes) -> bytes:
     """Merge the desired table `wanted` over the table `existing`, sorted by key.
 
     Malformed existing content is dropped. So are workloads missing from `wanted`: they come from the configuration
-    file, which is always available. `found` is another released name of `existing`.
+    file, which is always available.
     """
-    tables = [table for table in (existing, found) if table is not None]
-    if len(tables) != 1 or wanted is None:
-        raise TypeError("merge_json_tables() needs 'wanted', and either 'existing' or 'found'")
-    before = json_object(tables[0]) or {}
+    before = json_object(existing) or {}
     kept = {
         key: entry
         for key, entry in before.items()

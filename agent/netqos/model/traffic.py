@@ -61,15 +61,6 @@ class UnitSample:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Glance:
-    """A single byte counter of a shaping point: an upper bound on its shaped and unshaped traffic together."""
-
-    unit: Unit
-    taken_at_s: float
-    carried_bytes: int
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class Decision:
     """The result of one tick for one shaping point. If `changed` is False, ceilings and `room_bps` are unchanged.
 

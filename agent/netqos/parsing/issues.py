@@ -40,7 +40,6 @@ class Code(enum.Enum):
     NOT_ENFORCED = "not-enforced"
     POLICY = "invalid-policy"
     TWO_SHAPES = "two-policy-shapes"
-    MIXED_UNITS = "mixed-units"
     TOTAL = "invalid-total"
     BACKEND = "unknown-backend"
 

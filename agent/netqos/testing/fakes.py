@@ -18,7 +18,7 @@ from netqos.model.health import Finding, error
 from netqos.model.ids import IfName, PodUid
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.plan import ApplyResult, Failure, ObservedState, Operation, Plan, Verb
-from netqos.model.traffic import Glance, Unit, UnitSample
+from netqos.model.traffic import Unit, UnitSample
 from netqos.testing.fakekernel import (
     FakeClass,
     FakeKernel,
@@ -200,11 +200,6 @@ class FakeFastPath:
         """Return 0, so that the loop uses its own interval."""
         del unit
         return 0.0
-
-    def glance(self, units: Collection[Unit]) -> tuple[Glance, ...]:
-        """Return an empty tuple. Deprecated: the agent no longer calls this method."""
-        del units
-        return ()
 
     def sample(self, units: Collection[Unit] | None = None) -> tuple[UnitSample, ...]:
         """Read the current counters."""

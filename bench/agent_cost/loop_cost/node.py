@@ -17,12 +17,12 @@ from netqos.model.levels import Level
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import Daemon
 from netqos.rig.devices import batch
-from netqos.rig.faults.relay import Relay
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.testing.states import M
 from testbed.apiserver.kube import Kube
 from testbed.apiserver.server import ApiServer
+from testbed.faults.relay import Relay
 from testbed.namespaces.batch_jobs import Job, batch_jobs
 from testbed.namespaces.hop_line import add_line
 from testbed.permissions import L0_FOR_ALL

@@ -10,13 +10,13 @@ from netqos.cluster.model.keys import LOAD_ANNOTATION
 from netqos.cluster.model.records import parse_load
 from netqos.cluster.model.resources import LEASES
 from netqos.rig.daemon import Daemon
-from netqos.rig.faults.relay import Relay
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
 from testbed.apiserver.client import ApiError
 from testbed.apiserver.kube import NODES, pods_path
 from testbed.cluster.agents import agent_kubeconfig, agent_token
 from testbed.cluster.plane import DEADLINE_S, NAMESPACE
+from testbed.faults.relay import Relay
 from testbed.waiting import wait_until
 from tests.cluster.congestion.pool import M, Pool
 

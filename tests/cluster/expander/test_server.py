@@ -12,10 +12,10 @@ from netqos.cluster.expander import server
 from netqos.cluster.model.kinds import parse_domain
 from netqos.cluster.state.context import KeyPair, create_context
 from netqos.cluster.state.options import Address, Options
-from netqos.rig.faults.certificates import make_certificate
 from netqos.settings.values import Settings
 from testbed.apiserver.launch import Ports
 from testbed.cluster.autoscaler import best_options, encode_request, field
+from testbed.faults.certificates import make_certificate
 
 NODE = field(1, field(11, field(1, b"rack") + field(2, b"a")))
 REQUEST = encode_request([("a", 1, []), ("free", 1, [])], {"a": NODE, "free": b""})

@@ -8,12 +8,12 @@ import time
 
 from netqos.cli.kubectl.main import main
 from netqos.cluster.model.documents import parse_time
-from netqos.rig.faults.replies import Body, status
 from testbed.apiserver.launch import write_kubeconfig
 from testbed.cluster.objects import pod
 from testbed.cluster.observing import metric
 from testbed.cluster.quotas import becomes, tenant
 from testbed.conda.programs import program
+from testbed.faults.replies import Body, status
 from testbed.waiting import wait_until
 from tests.cluster.admission.calls import EGRESS, LEVEL, annotated, refusal_if_any
 from tests.cluster.quota.sequences import KINDS, requesting, workload

@@ -17,10 +17,10 @@ from netqos.cluster.quota.ledger_resync import LedgerResync
 from netqos.cluster.state.context import create_context
 from netqos.cluster.state.options import Options
 from netqos.cluster.state.watches import create_informers
-from netqos.rig.faults.replies import NoAnswer, Silence, status
 from netqos.settings.values import Settings
 from testbed.apiserver.launch import write_kubeconfig
 from testbed.cluster.objects import pod
+from testbed.faults.replies import NoAnswer, Silence, status
 from testbed.waiting import wait_until
 
 

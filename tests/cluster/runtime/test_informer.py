@@ -12,10 +12,10 @@ from netqos.cluster.api.informer import Informer
 from netqos.cluster.model.resources import CONFIG_MAPS, PROJECTS, Resource
 from netqos.cluster.placement.modes import choose
 from netqos.cluster.state.options import Options
-from netqos.rig.faults.replies import Body, HalfBody, gone, status
 from testbed.apiserver.crds import CRDS
 from testbed.apiserver.launch import write_kubeconfig
 from testbed.cluster.plane import DEADLINE_S
+from testbed.faults.replies import Body, HalfBody, gone, status
 from testbed.waiting import wait_until
 
 

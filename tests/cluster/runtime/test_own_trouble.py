@@ -6,7 +6,6 @@ from functools import partial
 
 import pytest
 
-from netqos.rig.faults.replies import status
 from testbed.apiserver.client import ApiError
 from testbed.apiserver.kube import NODES, pods_path
 from testbed.apiserver.launch import write_kubeconfig
@@ -14,6 +13,7 @@ from testbed.cluster.controllers import Controllers, Replica
 from testbed.cluster.objects import Objects, pod
 from testbed.cluster.observing import events
 from testbed.cluster.quotas import at_once, becomes, creations, refusal, tenant
+from testbed.faults.replies import status
 from testbed.permissions import L0_FOR_ALL
 from testbed.waiting import wait_until
 from tests.cluster.admission import calls

@@ -13,7 +13,6 @@ import pytest
 from netqos.model.desired import NOTHING
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import private_bpffs
-from netqos.rig.faults.bpf import ForeignProgram
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.probes import start_echo
@@ -27,6 +26,7 @@ from netqos_ebpf.kernel.hooks import has_tcx
 from netqos_ebpf.kernel.values import UNKNOWN_SLOT, Program
 from netqos_ebpf.plan.objects import HookKey
 from netqos_ebpf.plan.slots import CAPACITY
+from testbed.faults.bpf import ForeignProgram
 from testbed.namespaces.tc_host import make_context
 
 pytestmark = pytest.mark.kernel("veth", "bpf")

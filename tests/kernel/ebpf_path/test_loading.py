@@ -242,7 +242,7 @@ def test_the_shipped_rights_are_enough(rig, root, kind, installation):
     if installation == "chart":  # with memlock=true
         capabilities += ",+sys_resource"
     else:
-        assert "LimitMEMLOCK=infinity" in (ROOT / "systemd/ebpf.conf").read_text().splitlines()
+        assert "LimitMEMLOCK=infinity" in (ROOT / "systemd/netqosd.service").read_text().splitlines()
         if rig.node.run(["prlimit", "--memlock=unlimited", "true"], check=False).returncode == 0:
             memlock = "unlimited"  # a sandbox may forbid that
     confined = ["prlimit", f"--memlock={memlock}", "setpriv", f"--bounding-set=-all,{capabilities}"]

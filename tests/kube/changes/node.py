@@ -4,10 +4,10 @@ import contextlib
 import json
 
 from netqos.rig.daemon import netqosctl
-from netqos.rig.faults.relay import Relay
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from testbed.apiserver.launch import write_kubeconfig
+from testbed.faults.relay import Relay
 from testbed.pod_networks.catalog import Peer
 from testbed.rates import at_most
 from tests.kube.changes.kubelet import Kubelet

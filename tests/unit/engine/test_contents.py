@@ -76,19 +76,6 @@ def test_merging_keeps_existing_entries_that_are_not_replaced(
     assert merge_json_tables(found, json_table({"b": {"x": 9}, "a": {}})) == json_table(merged)
 
 
-@pytest.mark.parametrize("keyword", ["existing", "found"])
-def test_merging_accepts_both_released_keywords(keyword: str) -> None:
-    wanted = json_table({"b": {}})
-    assert merge_json_tables(**{keyword: b'{"a": {}}'}, wanted=wanted) == json_table({"a": {}, "b": {}})
-    assert merge_json_tables(**{keyword: b""}, wanted=wanted) == wanted
-
-
-@pytest.mark.parametrize("keywords", ["wanted", "existing", "found", "existing found wanted"])
-def test_merging_rejects_a_missing_or_repeated_table(keywords: str) -> None:
-    with pytest.raises(TypeError):
-        merge_json_tables(**dict.fromkeys(keywords.split(), b"{}"))
-
-
 @given(TABLES, TABLES)
 def test_the_line_based_diff_equals_the_full_diff(old: dict[str, object], new: dict[str, object]) -> None:
     as_lines = describe_difference(json_table(old), json_table(new))

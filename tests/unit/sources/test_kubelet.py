@@ -15,9 +15,9 @@ import pytest
 
 from netqos.host.clock import SystemClock
 from netqos.kube.client import Connection
-from netqos.rig.faults.certificates import make_certificate
 from netqos.sources.kubelet import Kubelet
 from netqos.testing.clock import FakeClock
+from testbed.faults.certificates import make_certificate
 from testbed.waiting import wait_until
 from tests.unit.kube.pod_objects import pod
 

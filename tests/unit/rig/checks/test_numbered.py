@@ -3,7 +3,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from netqos.rig.checks.numbered import SequenceRanges, missing_of, runs_of
+from testbed.checks.numbered import SequenceRanges, missing_of, runs_of
 
 
 @given(sent=st.integers(0, 40), seen=st.sets(st.integers(0, 39)))

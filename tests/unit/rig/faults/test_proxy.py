@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from netqos.rig.faults.proxy import FaultProxy
-from netqos.rig.faults.replies import Body, CutBody, HalfBody, HangUp, NoAnswer, Silence, gone, status
-from netqos.rig.faults.streams import unacknowledged_bytes
+from testbed.faults.proxy import FaultProxy
+from testbed.faults.replies import Body, CutBody, HalfBody, HangUp, NoAnswer, Silence, gone, status
+from testbed.faults.streams import unacknowledged_bytes
 
 LIST = b'{"kind": "PodList", "items": [{"metadata": {"name": "a"}}, {"metadata": {"name": "b"}}]}'
 TIMEOUT_S = 5.0

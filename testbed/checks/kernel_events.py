@@ -15,9 +15,9 @@ from collections.abc import Iterator
 from types import TracebackType
 from typing import Self
 
-from netqos.rig.checks.buffers import enlarge_receive_buffer
 from netqos.rig.namespaces import Namespace
 from netqos.rig.processes import Call
+from testbed.checks.buffers import enlarge_receive_buffer
 
 _ROUTE = 0
 _NETFILTER = 12

@@ -1,7 +1,7 @@
 """A fault-injecting proxy between a client and a real HTTP server, controlled by a test.
 
 At the TCP level it can refuse, reset, delay, truncate and blackhole connections. With `http=True` it also terminates
-TLS with a temporary certificate, records requests and substitutes responses from `netqos.rig.faults.replies`. It runs
+TLS with a temporary certificate, records requests and substitutes responses from `testbed.faults.replies`. It runs
 in its own thread, so tests may block. Each call takes effect before it returns.
 """
 
@@ -22,10 +22,10 @@ from urllib.parse import urlsplit
 import h11
 
 from netqos.host.sockets import stop_accepting
-from netqos.rig.faults.certificates import make_certificate
-from netqos.rig.faults.http import HttpRelay, ProxyHooks, Upstream
-from netqos.rig.faults.replies import Reply, Request, Rule
-from netqos.rig.faults.streams import (
+from testbed.faults.certificates import make_certificate
+from testbed.faults.http import HttpRelay, ProxyHooks, Upstream
+from testbed.faults.replies import Reply, Request, Rule
+from testbed.faults.streams import (
     ClientConnection,
     Faults,
     Filterable,

@@ -12,7 +12,7 @@ from urllib.parse import SplitResult
 
 import h11
 
-from netqos.rig.faults.replies import (
+from testbed.faults.replies import (
     Body,
     CutBody,
     HalfBody,
@@ -23,7 +23,7 @@ from netqos.rig.faults.replies import (
     Silence,
     parse_request,
 )
-from netqos.rig.faults.streams import CHUNK_BYTES, ClientConnection
+from testbed.faults.streams import CHUNK_BYTES, ClientConnection
 
 HOP_BY_HOP = frozenset({b"connection", b"keep-alive", b"proxy-connection", b"te", b"trailer", b"upgrade"})
 JSON_HEADERS = [(b"content-type", b"application/json")]

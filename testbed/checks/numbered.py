@@ -15,9 +15,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from netqos.model.levels import Direction
-from netqos.rig.checks.buffers import enlarge_receive_buffer
 from netqos.rig.namespaces import NamespaceHandle
 from netqos.rig.processes import Call
+from testbed.checks.buffers import enlarge_receive_buffer
 
 PAYLOAD_BYTES = 1000
 GAP_S = 0.001

@@ -68,7 +68,11 @@ class Relay:
         self._stop()
 
     def _start(self) -> None:
-        command = [sys.executable, "-m", "netqos.rig.faults.relay"]
+        command = [
+            sys.executable,
+            "-P",
+            __file__,
+        ]  # -P, or `http.py` beside it would hide the standard library's
         tied = ["setpriv", "--pdeathsig", "KILL", *command]  # outside the rig, where `sweep` cannot find it
         self._processes.append(
             subprocess.Popen([*tied, str(self._socket), self._tcp], env=tool_environment())
