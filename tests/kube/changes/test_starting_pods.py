@@ -154,3 +154,17 @@ def test_doctor_says_what_is_lost_without_the_folder(make_node, folder, verdict,
     (check,) = (check for check in checks if check["name"] == "CNI results")
     assert check["verdict"] == verdict
     assert text in check["text"]
+
+
+def test_doctor_warns_of_an_empty_folder_only_once_a_pod_runs(make_node):
+    def verdict():
+        checks = json.loads(node.ctl("doctor", "--json").stdout)["checks"]
+        return next(check["verdict"] for check in checks if check["name"] == "CNI results")
+
+    node = make_node()
+    (empty := node.rig.folder / "empty").mkdir()
+    node.configure(results=empty)
+    node.start()
+    assert verdict() == "ok"
+    node.kubelet.create("web", until=Stage.RUNNING)
+    wait_until(lambda: verdict() == "warn")

@@ -14,8 +14,8 @@ NAME = "CNI results"
 _LOST = "a starting pod has neither its level nor its limits until the kubelet reports its address"
 
 
-def check(host: Host, settings: Settings) -> list[Check]:
-    """Check the folder, if Kubernetes is on."""
+def check(host: Host, settings: Settings, *, may_have_pods: bool) -> list[Check]:
+    """Check the folder, if Kubernetes is on. It is rightly empty while no pod has a network of its own."""
     if resolve_kubernetes_auto(settings, in_cluster=is_in_cluster()).kubernetes.enable is not Toggle.ON:
         return []
     folder = settings.paths.cni_results
@@ -29,6 +29,8 @@ def check(host: Host, settings: Settings) -> list[Check]:
         return [warn(NAME, f"cannot read {folder} ({problem.strerror}), so {_LOST}", hint)]
     if any(result.addresses for result in CniResults(path, lambda: None).newest_first()):
         return [ok(NAME, f"{folder} gives the addresses of starting pods")]
+    if not may_have_pods:
+        return [ok(NAME, f"{folder} has no result yet, and no pod with its own network runs here")]
     return [
         warn(NAME, f"{folder} has no usable result; if pods with their own network run here, {_LOST}", hint)
     ]

@@ -50,7 +50,10 @@ def examine(call: Call, where: Host) -> list[Check]:
         ("kernel options", lambda: host.kernel_options(where, uses_ebpf=uses_ebpf)),
         (firewall.NAME, lambda: firewall.saved_tables(where)),
         ("cgroups", lambda: host.cgroups(where, Path(settings.paths.cgroup))),
-        (cni_results.NAME, lambda: cni_results.check(where, settings)),
+        (
+            cni_results.NAME,
+            lambda: cni_results.check(where, settings, may_have_pods=daemon.may_have_pods(call.client)),
+        ),
         ("uplinks", lambda: uplink_checks),
         ("backends", lambda: [*chosen, *daemon.backends(settings, links)]),
         ("receive windows", lambda: daemon.receive_windows(call.client)),

@@ -111,6 +111,16 @@ def uplink_totals(client: StatusClient) -> dict[str, int]:
     return {}
 
 
+def may_have_pods(client: StatusClient) -> bool:
+    """Check whether a pod with an address of its own runs on the node, or the daemon cannot tell."""
+    with contextlib.suppress(Problem, KeyError, TypeError):  # `daemon` reports these
+        return any(
+            pod["namespace"] and pod["addresses"] and not pod["host_network"]
+            for pod in client.get("/v1/pods")["pods"]
+        )
+    return True
+
+
 def receive_windows(client: StatusClient) -> list[Check]:
     """Say whether the daemon lowers receive windows. A node without them is still shaped, so nothing here warns."""
     hint = "the downloads are still shaped, with more headroom; docs/windows.md lists what windows need"
