@@ -7,9 +7,18 @@ import yaml
 
 from netqos.cluster.manifests.bundle import cluster_objects
 from netqos.cluster.manifests.installation import Installation
+from netqos.cluster.manifests.webhooks import webhooks
 from netqos.cluster.runtime.main import main
 from testbed.cluster.plane import NAMESPACE
-from testbed.manifests import RenderFailed, by_name, helm, kustomize, with_component, without_chart_config
+from testbed.manifests import (
+    RenderFailed,
+    by_name,
+    helm,
+    kustomize,
+    settings_of,
+    with_component,
+    without_chart_config,
+)
 from tests.cluster.manifests.printed import manifests
 from tools.manifests import COMPONENTS, HOOKS, UNINSTALL, generated_files
 
@@ -94,6 +103,23 @@ def test_the_command_follows_its_flags_as_the_chart_follows_its_values(renderer,
         by_name(yaml.load_all(done.stdout, yaml.CSafeLoader)).items()
         <= by_name(helm(renderer, "qos", EVERYTHING)).items()
     )
+
+
+NUMBERS = [
+    {"matchLabels": {"release": 20270105, "version": 1.5}},
+    {"matchExpressions": [{"key": 7, "operator": "In", "values": [10, "9", "10", "true", "1e3"]}]},
+]
+
+
+@pytest.mark.parametrize(
+    "policy",
+    [{}, {"batchPods": None}, {"batchPods": []}, {"batchPods": NUMBERS}],
+    ids=["default", "null", "empty", "numbers"],
+)
+def test_the_webhooks_have_the_selectors_that_the_agents_read(renderer, policy):
+    rendered = helm(renderer, NAMESPACE, {"controller": {"enabled": True}, "config": {"policy": policy}})
+    expected = by_name(webhooks(Installation(batch_pods=settings_of(rendered).batch_pods)))
+    assert {key: by_name(rendered)[key] for key in expected} == expected
 
 
 @pytest.mark.parametrize(

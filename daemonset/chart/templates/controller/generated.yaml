@@ -4,16 +4,19 @@
 {{- $kinds := dig "controller" "customKinds" list .Values.config }}
 {{- /* The CEL of netqos.cluster.model.match_conditions, for each selector of policy.batchPods. */}}
 {{- $matchChanged := "" }}
-{{- range ((.Values.config).policy).batchPods }}
+{{- range (include "netqos.config" . | fromYaml).policy.batchPods }}
   {{- $requirements := .matchExpressions | default list }}
   {{- range $key, $value := .matchLabels }}
     {{- $requirements = append $requirements (dict "key" $key "operator" "In" "values" (list $value)) }}
   {{- end }}
   {{- $tests := list }}
   {{- range $requirements }}
-    {{- $label := printf "one.metadata.?labels[?%q]" .key }}
+    {{- /* A key or value may be a number, which only toJson writes in full. */}}
+    {{- $label := printf "one.metadata.?labels[?%q]" (toJson .key | trimAll `"`) }}
+    {{- $values := list }}
+    {{- range .values }}{{ $values = append $values (toJson . | trimAll `"`) }}{{ end }}
     {{- $test := printf "%s.hasValue()" $label }}
-    {{- with .values }}{{ $test = printf `(%s.orValue("?") in %s)` $label (uniq . | sortAlpha | toJson) }}{{ end }}
+    {{- with $values }}{{ $test = printf `(%s.orValue("?") in %s)` $label (uniq . | sortAlpha | toJson) }}{{ end }}
     {{- if has .operator (list "NotIn" "DoesNotExist") }}{{ $test = print "!" $test }}{{ end }}
     {{- $tests = append $tests $test }}
   {{- end }}
