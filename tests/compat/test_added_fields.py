@@ -1,4 +1,4 @@
-"""Commands omit every field of the status API that a release did not have.
+"""Commands work without the fields of the status API that the latest release lacks.
 
 The sample agent has every kind of item. Its responses are cut down to the keys in the release's interface, so a field
 is covered from the day on which it is added.
@@ -12,7 +12,6 @@ import pytest
 from netqos.cli.arguments import COMMANDS
 from netqos.cli.commands import pods
 from netqos.cli.kubectl.commands.status import from_agent
-from netqos.cli.older_daemons import decode_response
 from netqos.status.schema import base
 from tests.compat import clients
 from tests.compat.release import offered_interface
@@ -49,24 +48,9 @@ def test_json_output_invents_no_field_and_kubectl_netqos_reads_it(netqosctl):
     text = netqosctl("status --json")[1]
     level = json.loads(text)["directions"]["tx"]["levels"]["L0"]
     assert {f"json LevelWire.{key}" for key in level} <= set(offered_interface())
-    assert from_agent(decode_response(text))["egress"]["total_bps"] > 0
+    assert from_agent(json.loads(text))["egress"]["total_bps"] > 0
 
 
 def test_every_command_that_asks_the_daemon_is_checked():
     checked = {line.split()[0] for line in LINES} | CHECKED_WITH_THE_REAL_DAEMONS
     assert {command.name for command in COMMANDS} - WITHOUT_A_DAEMON == checked
-
-
-def test_a_missing_field_reads_as_its_default_or_as_empty():
-    assert decode_response('{"uid": "a", "deleted": true}')["saved"] is True
-    override = decode_response('{"uid": "a", "survives_restart": true}')
-    assert [override[key] for key in ("replaced", "dropped", "ttl_s")] == ["", [], None]
-    assert "replaced" not in override
-
-
-@pytest.mark.parametrize(
-    ("text", "key"), [("{}", "ready"), ('{"other": 1}', "ready"), ('{"uid": "a"}', "uuid")]
-)
-def test_a_key_outside_the_schema_is_still_an_error(text, key):
-    with pytest.raises(KeyError):
-        decode_response(text)[key]

@@ -14,8 +14,6 @@ import time
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from netqos.cli.older_daemons import decode_response
-
 DEFAULT_SOCKET = "/run/netqos/netqosd.sock"
 READ_TIMEOUT_S = 10.0
 WRITE_TIMEOUT_S = 40.0
@@ -23,7 +21,9 @@ MAX_RESPONSE_BYTES = 256 << 20
 CHUNK_BYTES = 1 << 16
 MAX_LINE_BYTES = 8 << 20
 MAX_HEADER_BYTES = 1 << 16
-UPGRADE_HINT = "upgrade netqosd, and restart it"
+UPGRADE_HINT = (
+    "upgrade the agent, or use a client of its version; a client supports its own and the previous release"
+)
 
 Json = dict[str, Any]
 
@@ -57,10 +57,6 @@ class InputRejected(Problem):
     """An argument or input file is invalid."""
 
     code = 5
-
-
-class UnknownRoute(Problem):
-    """The daemon is older than the requested route."""
 
 
 class _Connection(http.client.HTTPConnection):
@@ -165,7 +161,7 @@ class StatusClient:
 
     def _decode(self, raw: bytes) -> Json:
         try:
-            response = decode_response(raw)
+            response = json.loads(raw)
         except (ValueError, RecursionError):
             raise self.bad_response() from None
         if not isinstance(response, dict):
@@ -197,7 +193,7 @@ def _as_problem(status: int, error: Json) -> Problem:
     details = error.get("problems")
     problems = tuple(str(detail) for detail in details) if isinstance(details, list) else ()
     if code == "no-such-resource":
-        return UnknownRoute(f"netqosd is too old for this command: {message}", hint=UPGRADE_HINT)
+        return Problem(f"netqosd is too old for this command: {message}", hint=UPGRADE_HINT)
     kind = Problem
     if code in {"no-such-pod", "no-such-override"}:
         kind = NotFound

@@ -58,7 +58,7 @@ def cgroup_field(level: int) -> str:
 
 @lru_cache(maxsize=4096)
 def cgroup_key(cgroup_id: int) -> int:
-    """Compute `cgroup_field` for a cgroup: Jenkins's lookup3 hash of its id, scaled as net/netfilter/nft_hash.c does."""
+    """Compute `cgroup_field` for a cgroup: the lookup3 hash of its id, scaled as in net/netfilter/nft_hash.c."""
     encoded = cgroup_id.to_bytes(8, sys.byteorder)
     start = _JHASH_START + len(encoded) + _SEED
     words = [(start + word) & _MAX_U32 for word in (*struct.unpack("<II", encoded), 0)]

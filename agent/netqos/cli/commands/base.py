@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from netqos.cli.client import Json, Problem, StatusClient
+from netqos.cli.client import UPGRADE_HINT, Json, Problem, StatusClient
 from netqos.cli.output.screen import Screen
 
 DONE = 0
@@ -33,7 +33,11 @@ def expect_schema() -> Iterator[None]:
     """Turn errors caused by an unexpected response schema into a version mismatch message."""
     try:
         yield
-    except (KeyError, TypeError, AttributeError, IndexError, ValueError) as problem:
+    except KeyError as field:
+        raise Problem(
+            f"the response lacks {field}, so the agent is too old for this client", hint=UPGRADE_HINT
+        ) from None
+    except (TypeError, AttributeError, IndexError, ValueError) as problem:
         hint = "check that the versions match: netqosctl --version, netqosd --version"
         raise Problem(f"the daemon's response has an unexpected format ({problem!r})", hint=hint) from None
 

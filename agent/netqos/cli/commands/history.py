@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from operator import itemgetter
 
-from netqos.cli.client import UPGRADE_HINT, InputRejected, NotFound, Problem
+from netqos.cli.client import InputRejected, NotFound
 from netqos.cli.commands.base import DONE, Call, expect_schema
 from netqos.cli.output.decisions import show_decision, show_override_change, show_step
 from netqos.cli.output.format import span
@@ -21,8 +21,6 @@ def run(call: Call) -> int:
     if arguments.unit is not None and not (answer.get("decisions") or answer.get("steps")):
         _require_unit(call, query)
     if arguments.overrides:
-        if "overrides" not in answer:
-            raise Problem("netqosd is too old to keep a history of overrides", hint=UPGRADE_HINT)
         answer |= {"steps": [], "decisions": []}
     if call.wants_json:
         call.screen.json("history", answer)

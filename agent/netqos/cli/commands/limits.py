@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
 
-from netqos.cli.client import InputRejected, Json, NotFound, Problem, path_of
+from netqos.cli.client import Json, NotFound, Problem, path_of
 from netqos.cli.commands.base import DONE, Call, expect_schema, print_response
-from netqos.cli.older_daemons import request_fields
 from netqos.cli.output.format import rate, span
 from netqos.cli.output.screen import Column, Screen, Span
 from netqos.cli.output.summary import author
@@ -29,29 +27,8 @@ def limit(call: Call) -> int:
     requested = {"egress": arguments.egress, "ingress": arguments.ingress, "level": arguments.level}
     body: Json = {name: value for name, value in requested.items() if value is not None}
     body["ttl"] = arguments.duration
-    answer = _send_with_author(
-        call,
-        ("PUT", "/v1/overrides"),
-        lambda more: call.client.put("/v1/overrides", body | more, pod=arguments.pod),
-    )
+    answer = call.client.put("/v1/overrides", body | _author_fields(call), pod=arguments.pod)
     return print_response(call, "limit", answer, show_override)
-
-
-def _send_with_author(call: Call, route: tuple[str, str], send: Callable[[dict[str, str]], Json]) -> Json:
-    """Send a request with the user and the reason. If the daemon rejects one as unknown, send it again without."""
-    given = _author_fields(call)
-    try:
-        return send(given)
-    except InputRejected:
-        if not given:
-            raise
-        with expect_schema():
-            known = request_fields(call.client.get("/v1/openapi.json"), *route)
-        if given.keys() <= known:
-            raise
-    answer = send({name: value for name, value in given.items() if name in known})
-    call.screen.note(f"netqosd is too old to record the {' and '.join(sorted(given.keys() - known))}")
-    return answer
 
 
 def _author_fields(call: Call) -> dict[str, str]:
@@ -68,8 +45,7 @@ def show_override(screen: Screen, answer: Json) -> None:
         for direction in ("egress", "ingress")
         if answer[f"{direction}_bps"] is not None
     ]
-    ttl_s = answer["ttl_s"] or round(answer["expires_in_s"])
-    summary = f": {', '.join(changes)} for {format_ttl(ttl_s)}"
+    summary = f": {', '.join(changes)} for {format_ttl(answer['ttl_s'])}"
     screen.prose(Span(answer["pod"] or answer["uid"], "head"), summary, hang=2)
     dropped = ", ".join(answer["dropped"])
     if answer["replaced"] and answer["replaced"] != dropped:
@@ -105,7 +81,7 @@ def _delete(call: Call, overrides: list[Json], name: str) -> int:
         raise NotFound(f"there is no override of {name!r}", hint="netqosctl limits lists them")
     is_saved = True
     for uid in uids:
-        answer = _delete_one(call, uid)
+        answer = call.client.delete(path_of("overrides", uid), **_author_fields(call))
         is_saved = answer["saved"]
         if call.wants_json:
             call.screen.json("limits-delete", answer)
@@ -118,12 +94,6 @@ def _delete(call: Call, overrides: list[Json], name: str) -> int:
             hint="`netqosctl status` says why; the daemon retries the write until it succeeds",
         )
     return DONE
-
-
-def _delete_one(call: Call, uid: str) -> Json:
-    route = ("DELETE", "/v1/overrides/{uid}")
-    target = path_of("overrides", uid)
-    return _send_with_author(call, route, lambda query: call.client.delete(target, **query))
 
 
 def override_row(override: Json) -> list[Span | str]:

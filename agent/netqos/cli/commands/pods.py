@@ -68,7 +68,7 @@ def _notes(pod: Json) -> list[str]:
     notes = verdict_notes(pod)
     for direction, word in (("egress", "out"), ("ingress", "in")):
         limit = pod["limits"][direction]
-        if limit.get("packet_rate"):
+        if limit["packet_rate"]:
             notes.append(f"packets/s {word} {packet_limit_cell(limit).text}")
     if pod["overridden"]:
         notes.append("override")

@@ -99,7 +99,7 @@ def show(screen: Screen, status: Json) -> None:
 
 
 def _show_protection(screen: Screen, directions: Json) -> None:
-    """Print whether the services were protected in each direction, which an older daemon does not say."""
+    """Print whether the services were protected in each direction."""
     for key, direction in directions.items():
         if (protection := direction["protection"]) and protection["reason"] != Reason.NOT_MEASURED.value:
             message = Span(protection["message"], "warn" if is_concern(protection) else "")
@@ -130,7 +130,7 @@ def show_direction(
     contention = [Span(", contention", "warn")] if direction["contention"] else []
     devices = " on " + ", ".join(direction["devices"]) if direction["devices"] else ""
     total = f"total {rate(direction['total_bps'])} ({direction['total_source']}){devices}"
-    if baseline_bps := direction.get("baseline_bps"):  # an older agent lacks the key
+    if baseline_bps := direction["baseline_bps"]:
         total += f", baseline {rate(baseline_bps)}"
     screen.prose(
         Span(DIRECTION_NAMES[direction_key], "head"), f"  {total}", *room(direction), *contention, hang=2

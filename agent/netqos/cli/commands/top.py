@@ -7,6 +7,7 @@ readings, so one reading precedes the first frame.
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import sys
@@ -18,15 +19,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from io import StringIO
 
-from netqos.cli.client import UPGRADE_HINT, Json, LineStream, Problem, StatusClient, Unreachable
+from netqos.cli.client import Json, LineStream, Problem, StatusClient, Unreachable
 from netqos.cli.commands.base import DONE, Call, expect_schema
-from netqos.cli.older_daemons import decode_response
 from netqos.cli.output.fit import Part, clipped, fitted
 from netqos.cli.output.observation import THROTTLED_NOTE
 from netqos.cli.output.screen import MAX_WIDTH, Screen, prose_lines
 from netqos.cli.output.summary import observes_levels
 from netqos.cli.output.terminal import Terminal
-from netqos.cli.output.throttling import measures_throttling
 from netqos.cli.output.top import Reading, frame, listed_pods, packet_rates, select_pods
 
 MAX_DECISIONS = 50
@@ -85,7 +84,7 @@ class Ticks:
                 time.sleep(until_s - now_s)
             for line in lines:
                 with expect_schema():
-                    ticks += self._add_tick(decode_response(line))
+                    ticks += self._add_tick(json.loads(line))
         return ticks
 
     def rates_bps(self, units: list[Json]) -> dict[str, dict[str, float]]:
@@ -215,8 +214,6 @@ def _show(
 ) -> None:
     sort_by = call.arguments.sort_by
     only_throttled = call.arguments.throttled
-    if only_throttled and not measures_throttling(now.pods):
-        raise Problem("the daemon is too old to measure throttling", hint=UPGRADE_HINT)
     parts = partial(
         frame,
         before=before,

@@ -25,7 +25,7 @@ from netqos.host.state import StateFolder
 from netqos.linux import bpf
 from netqos.model.composed import EMPTY_LAST_GOOD
 from netqos.model.desired import Band, DesiredDirection, DesiredState, DesiredUplink
-from netqos.model.finding_codes import SHAPING_BYPASSED, effect_of
+from netqos.model.finding_codes import SHAPING_BYPASSED
 from netqos.model.health import error
 from netqos.model.inputs import NodeFacts
 from netqos.model.levels import Direction, PerDirection, PerLevel
@@ -151,16 +151,10 @@ def bypasses(client: StatusClient) -> list[Check]:
 
 
 def protection(client: StatusClient) -> list[Check]:
-    """Report each direction in which the services may have suffered. An older daemon has only its findings."""
+    """Report each direction in which the services may have suffered."""
     with contextlib.suppress(Problem, KeyError, TypeError):  # `daemon` reports these
         status = client.get("/v1/status")
         answers = {DIRECTION_NAMES[key]: link["protection"] for key, link in status["directions"].items()}
-        if not any(answers.values()):
-            return [
-                warn("link", finding["message"], finding["hint"])
-                for finding in status["findings"]
-                if effect_of(finding["code"]).doubts_protection
-            ]
         return [
             warn("link", f"{name}: {answer['message']}", answer["hint"])
             for name, answer in answers.items()

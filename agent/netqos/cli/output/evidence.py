@@ -1,4 +1,4 @@
-"""Format the verdicts of the pods' traffic. An older daemon sends none, and then nothing is shown."""
+"""Format the verdicts of the pods' traffic."""
 
 from __future__ import annotations
 

@@ -89,13 +89,9 @@ def _lines(observation: Json, directions: Json, *, is_detailed: bool) -> Iterato
         for key, link in observation["links"].items()
         if not link["has_levels"]
     ]
-    # Every node has pods on the host network. An older agent does not count them apart, so its number says nothing.
-    on_host = observation["host_network_pods"]
-    if (
-        on_host is not None
-        and observation["observed_s"]
-        and (others := observation["unmeasured_pods"] - on_host)
-    ):
+    # Every node has pods on the host network, so they are not worth a line.
+    others = observation["unmeasured_pods"] - observation["host_network_pods"]
+    if observation["observed_s"] and others:
         unmeasured.append(f"{count(others, 'pod')} without a device")
     if unmeasured:
         yield "not measured", "; ".join(unmeasured)
@@ -112,7 +108,7 @@ def _full_link(link: Json, direction: Json, observed_s: float) -> str:
             else never
         )
     shares = ", ".join(f"{level} {share:.0%}" for level, share in link["shares"].items())
-    known_s = link["total_known_s"] or observed_s  # an older agent does not count it
+    known_s = link["total_known_s"]
     percent = _percent(link["full_s"] / known_s)
     period = "the time" if known_s == observed_s else "the time with a total"
     full = f"full for {span(link['full_s'])} ({percent} of {period})"
@@ -120,7 +116,7 @@ def _full_link(link: Json, direction: Json, observed_s: float) -> str:
 
 
 def _bursts(link: Json) -> str:
-    """Describe the short intervals, unless none was full. An older agent does not sample them."""
+    """Describe the short intervals, unless none was full."""
     bursts = link["bursts"]
     if bursts and bursts["not_measured"]:
         return f"not measured, because {bursts['not_measured']}"

@@ -61,7 +61,7 @@ def full_time(full: Json) -> str:
 
 
 def is_concern(protection: Json | None) -> bool:
-    """Check whether a direction's `protection` suggests that services suffered. It is None from an older agent."""
+    """Check whether a direction's `protection` suggests that services suffered."""
     if protection is None:
         return False
     known = [reason for reason in Reason if reason.value == protection["reason"]]

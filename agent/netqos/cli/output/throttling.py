@@ -30,11 +30,6 @@ class Figures(NamedTuple):
         return -(rate_bps if by == "rate" else getattr(self, by) or 0), -rate_bps, self.name
 
 
-def measures_throttling(pods: Iterable[Json]) -> bool:
-    """Return whether the daemon that sent these pods is new enough to measure throttling."""
-    return all("throttled_share" in pod["limits"]["egress"] for pod in pods)
-
-
 def held_share(limit: Json) -> float | None:
     """Return the share of the last minute in which a pod's own or shared limits held it back, also in bursts."""
     shares = (limit["throttled_share"], limit["waiting_share"], limit["shared_throttled_share"])
@@ -46,7 +41,7 @@ def throttled_cell(egress: Json, ingress: Json) -> Span:
     shares = [
         (share, direction + _SUFFIXES.get(cause, f", {cause}"))
         for limit, direction in ((egress, "out"), (ingress, "in"))
-        for cause, share in _shares(limit).items()
+        for cause, share in limit["held_shares"].items()
     ]
     if not shares:
         return Span("-", "dim")
@@ -59,11 +54,3 @@ def level_note(pods: Iterable[Iterable[Json]]) -> str:
     waiting = sum(any(limit["held_by"] == "level" for limit in limits) for limits in pods)
     subject = "1 pod waits for its level" if waiting == 1 else f"{waiting} pods wait for their level"
     return f"{subject}; see top without --throttled" if waiting else ""
-
-
-def _shares(limit: Json) -> dict[str, float]:
-    """A daemon before 0.5.0 has no `held_shares`."""
-    share = held_share(limit)
-    if limit["held_shares"] or share is None:
-        return dict(limit["held_shares"])
-    return {"shared-limit" if share == limit["shared_throttled_share"] else "limit": share}

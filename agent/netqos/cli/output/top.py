@@ -258,7 +258,7 @@ def limit_cell(limit: Json) -> Span:
 
 def packet_limit_cell(limit: Json) -> Span:
     """Format a packet rate in the same way."""
-    return _marked_limit(limit.get("packet_rate"), is_enforced=bool(limit.get("packet_rate_enforced")))
+    return _marked_limit(limit["packet_rate"], is_enforced=limit["packet_rate_enforced"])
 
 
 def _marked_limit(value: int | None, *, is_enforced: bool) -> Span:

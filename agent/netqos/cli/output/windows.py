@@ -1,4 +1,4 @@
-"""Print the receive windows of the node and of a pod. An older daemon reports neither."""
+"""Print the receive windows of the node and of a pod."""
 
 from __future__ import annotations
 

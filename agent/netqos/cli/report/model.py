@@ -14,9 +14,6 @@ MAX_POINTS = 900
 """Per chart: about one a pixel, which also bounds the size of the page."""
 
 GAP_S = 2.0
-NO_RATES = (
-    "There are no rates for this time. The control loop measures only while traffic is shaped by level."
-)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,7 +64,6 @@ class Report:
     source: str
     is_simulated: bool = False
     timelines: list[Timeline] = field(default_factory=list)
-    no_rates_note: str = NO_RATES
     pods: list[PodRates] = field(default_factory=list)
     pods_note: str = ""
     findings: list[Json] = field(default_factory=list)

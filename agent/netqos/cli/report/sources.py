@@ -7,7 +7,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-from netqos.cli.client import InputRejected, Json, StatusClient, UnknownRoute
+from netqos.cli.client import InputRejected, Json, StatusClient
 from netqos.cli.commands.base import expect_schema
 from netqos.cli.commands.pods import measure
 from netqos.cli.commands.replay import RecordedLines
@@ -16,7 +16,7 @@ from netqos.cli.output.decisions import unit as unit_title
 from netqos.cli.output.progress import Progress
 from netqos.cli.output.screen import Screen
 from netqos.cli.output.summary import DIRECTION_NAMES, full_name
-from netqos.cli.report.model import NO_RATES, PodRates, Report, Timeline
+from netqos.cli.report.model import PodRates, Report, Timeline
 from netqos.cli.text_file import display_name
 from netqos.errors import Rejected
 from netqos.model.levels import Direction, PerLevel
@@ -39,12 +39,7 @@ def from_daemon(client: StatusClient, since_s: float) -> Report:
     since = f"{since_s:.6f}"
     with expect_schema():
         pods = measure(client)
-        try:
-            points = client.get("/v1/rates", since_s=since)["points"]
-            no_rates_note = NO_RATES
-        except UnknownRoute:
-            points = []
-            no_rates_note = "This netqosd is too old to keep past rates."
+        points = client.get("/v1/rates", since_s=since)["points"]
         means: dict[str, list[Mean]] = {}
         for point in points:
             means.setdefault(unit_title(point), []).append(_mean_of_point(point))
@@ -57,7 +52,6 @@ def from_daemon(client: StatusClient, since_s: float) -> Report:
             title=status["node"],
             source=f"live from netqosd {status['version']}",
             timelines=[Timeline(title=title, means=means[title]) for title in sorted(means)],
-            no_rates_note=no_rates_note,
             pods=[
                 PodRates(
                     name=full_name(pod),
@@ -88,7 +82,7 @@ def _mean_of_point(point: Json) -> Mean:
         backlog=PerLevel(*point["backlog"].values()),
         contention=point["contention"],
         room_bps=point["room_bps"],
-        unenforced=point.get("unenforced", 0.0),
+        unenforced=point["unenforced"],
     )
 
 

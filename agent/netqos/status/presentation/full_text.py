@@ -1,4 +1,4 @@
-"""Word the time at a full link. The clients use this too, for older agents and for Leases, so it imports little."""
+"""Word the time at a full link. The clients use this too, for Leases, so it imports little."""
 
 from __future__ import annotations
 

@@ -58,7 +58,13 @@ def readings(
         if number not in unread_steps:
             counted.append((phase.from_s, before, before // 1514))
         counted.append((phase.until_s + late_s, after, after // 1514))
-    limits = {"bps": None, "source": "default", "packet_rate_enforced": False} | (limit or {})
+    limits = {
+        "held_shares": {},
+        "shared_bps": None,
+        "bps": None,
+        "source": "default",
+        "packet_rate_enforced": False,
+    } | (limit or {})
     large = [(sent_s, sent_s + time_ms / 1000) for times in large_ms for sent_s, time_ms in enumerate(times)]
     return Readings(
         node="node",

@@ -149,9 +149,7 @@ def conclusion(**given):
 
 
 @pytest.mark.parametrize("own", [20, 5], ids=["alone", "beside the namespace's pods"])
-@pytest.mark.parametrize(
-    "record", [{"held_shares": {"shared-limit": 0.3}}, {}], ids=["record", "older agent"]
-)
+@pytest.mark.parametrize("record", [{"held_shares": {"shared-limit": 0.3}}, {}], ids=["record", "rate alone"])
 def test_a_shared_limit_is_named_and_gives_no_total(own, record):
     limit = {"shared_bps": 20 * M, **record}
     totals, text = conclusion(own=own, alone=(own, own), uplink=20, node=status("enforce", 1000), limit=limit)
@@ -172,7 +170,6 @@ def test_a_rate_that_headroom_lowered_gives_no_total():
         (61, {"held_shares": {}}, ("total", True)),
         (70, {"held_shares": {"level": 0.3}}, ("total", True)),
         (70, {"held_shares": {}}, ("link", True)),
-        (70, {}, ("total", False)),
     ],
 )
 def test_the_record_decides_on_a_total_that_was_only_roughly_reached(total, limit, expected):

@@ -1,7 +1,7 @@
 """kubectl netqos status: which agents it asks, and how it sums up their answers."""
 
 import time
-from dataclasses import replace
+from dataclasses import asdict, fields, replace
 
 import pytest
 
@@ -10,7 +10,7 @@ from netqos.cli.kubectl.access.client import Kubectl, name_of
 from netqos.cli.kubectl.access.kubeconfig import Context
 from netqos.cli.kubectl.commands import status
 from netqos.cli.kubectl.main import main
-from netqos.cli.older_daemons import ResponseObject
+from netqos.status.schema import DirectionWire, FullLinkWire
 from testbed.cluster.leases import lease
 
 
@@ -25,13 +25,18 @@ def finding(code, severity="warning"):
 
 
 def observing(full_s=0, **link):
-    observation = ResponseObject(
-        observed_s=10,
-        backends=["tc"],
-        links={key: ResponseObject(full_s=full_s, shares={"L2": 1}, **link) for key in ("tx", "rx")},
-        unmeasured_pods=1,
-        scope="rates come from devices",
-    )
+    known_s = None if full_s is None else 10
+    measured = FullLinkWire(full_s=full_s, shares={"L2": 1}, total_known_s=link.get("total_known_s", known_s))
+    observation = {
+        "observed_s": 10,
+        "backends": ["tc"],
+        "links": {key: asdict(measured) for key in ("tx", "rx")},
+        "above_limit": [],
+        "above_shared_limit": [],
+        "unmeasured_pods": 1,
+        "host_network_pods": 1,
+        "scope": "rates come from devices",
+    }
     return {"mode": "observe", "observation": observation}
 
 
@@ -52,8 +57,9 @@ def cluster(monkeypatch):
         given = nodes[name_of(agent)]
         if given is None:
             raise Unreachable("timeout")
-        direction = ResponseObject(total_bps=1, levels={}, contention=False, host_bps=None)
-        base = {"ready": True, "enabled": True, "findings": [], "backends": {}, "pods": []}
+        direction = dict.fromkeys(field.name for field in fields(DirectionWire))
+        direction |= {"total_bps": 1, "levels": {}, "contention": False}
+        base = {"ready": True, "enabled": True, "findings": [], "backends": {}, "pod_findings": []}
         base |= {"mode": "enforce", "observation": None, "evidence": {}}
         return {**base, "directions": {"tx": direction, "rx": direction}, **given, "command": command}
 
@@ -66,7 +72,7 @@ def cluster(monkeypatch):
 
 def test_findings_are_listed_by_code_with_their_nodes(cluster, capsys):
     cluster["a"] = {"findings": [finding("slow"), finding("slow")], "enabled": False}
-    cluster["b"] = {"findings": [finding("slow")], "pods": [{"findings": [finding("invalid", "error")]}]}
+    cluster["b"] = {"findings": [finding("slow")], "pod_findings": [finding("invalid", "error")]}
     cluster["c"] = None
     assert main(["status", "--ask-all"]) == 0
     out = " ".join(capsys.readouterr().out.split())
@@ -84,15 +90,6 @@ def test_a_large_cluster_is_counted_from_its_leases_and_one_agent_gives_the_text
     answer = status.collect(Kubectl(flags=(), agent_namespace="", timeout_s=60))
     [slow] = answer["findings"]
     assert (len(slow["nodes"]), slow["message"], answer["details_missing"]) == (40, "about slow", {})
-
-
-def test_older_agents_are_asked_in_part_and_the_rest_is_named(cluster, monkeypatch):
-    cluster.update({f"n{number}": {"findings": [finding("slow")]} for number in range(40)})
-    decode = status.decode_load
-    monkeypatch.setattr(status, "decode_load", lambda text: replace(decode(text), codes={}))
-    answer = status.collect(Kubectl(flags=(), agent_namespace="", timeout_s=60))
-    [left_out] = answer["details_missing"].values()
-    assert (len(answer["findings"][0]["nodes"]), len(left_out)) == (16, 24)
 
 
 def test_wait_outlasts_a_missing_agent_and_an_error_but_not_a_warning(cluster, monkeypatch, capsys):
@@ -113,13 +110,10 @@ def test_observing_nodes_are_healthy_and_the_most_affected_are_described(cluster
     assert [words[5] for words in lines if words[:2] == ["what", "enforcing"]] == ["d,", "c,", "b,"]
 
 
-@pytest.mark.parametrize(
-    ("link", "percent"), [({"total_known_s": 2}, 100), ({}, 20)], ids=["this release", "older agent"]
-)
-def test_a_link_is_full_for_a_share_of_the_time_with_a_total(cluster, capsys, link, percent):
-    cluster["a"] = observing(2, **link)
+def test_a_link_is_full_for_a_share_of_the_time_with_a_total(cluster, capsys):
+    cluster["a"] = observing(2, total_known_s=2)
     main(["status", "a"])
-    assert f"({percent}% of the time" in capsys.readouterr().out
+    assert "(100% of the time" in capsys.readouterr().out
 
 
 def test_observing_nodes_without_a_total_share_one_line(cluster, monkeypatch, capsys):
@@ -149,7 +143,7 @@ def test_bypassed_pods_are_counted_but_fail_no_wait(cluster, capsys):
 
 def test_notes_count_the_listed_findings_and_json_those_of_the_agent(cluster, capsys):
     cluster["a"] = {"findings": [finding("slow"), finding("slow")]}
-    cluster["b"] = {"pods": [{"findings": [finding("invalid")]}]}
+    cluster["b"] = {"pod_findings": [finding("invalid")]}
     main(["status", "--ask-all", "--no-headers"])
     assert [line.split()[-1] for line in capsys.readouterr().out.splitlines()] == ["1W", "1W"]
     answer = status.collect(Kubectl(flags=(), agent_namespace="", timeout_s=60), asks_all=True)

@@ -15,12 +15,10 @@ from netqos.engine.usage.short_intervals import Estimate, Sample, with_sample
 from netqos.engine.usage.steady_rate import SteadyRate
 from netqos.koordinator.load import LOAD_KEY, decode_load, encode_load
 from netqos.model.evidence import Evidence, TrafficVerdict
-from netqos.model.health import warning
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
 from netqos.model.windows import State, WindowReport
-from netqos.status.schema import base
 from netqos.telemetry.load_meter import LoadMeter
 from netqos.telemetry.load_publisher import is_due
 from testbed.cluster.leases import lease
@@ -108,26 +106,6 @@ def test_a_lease_alone_has_the_doubt_and_is_written_early_for_it(served, after_h
     publish(served)
     served.failures.append(Forbidden("no exec"))
     assert after_health() == "a ingress: netqos cannot tell whether services had priority (steady-rate)"
-
-
-@pytest.mark.parametrize(
-    ("percent", "findings", "expected"),
-    [
-        (50, (), "filled by jobs (L2); levels enforced by tc"),
-        (0, (), "an older agent does not check whether the total is too high"),
-        (0, (warning("total-not-reached", "rx", "it stays at 360M"),), "total-not-reached suggests"),
-        (50, (warning("total-not-reached", "rx", "it stays at 560M"),), "total-not-reached suggests"),
-    ],
-)
-def test_an_older_agent_gets_no_all_clear_that_it_cannot_back(
-    served, after_health, monkeypatch, *, percent, findings, expected
-):
-    def released_fields(model):
-        return {key: getattr(model, key) for key in model.__slots__ if key != "protection"}
-
-    monkeypatch.setattr(base._ENCODER, "default", released_fields)
-    served.views["a"] = replace(enforcing(percent), findings=findings)
-    assert expected in after_health()
 
 
 def test_the_first_seconds_get_no_all_clear_and_a_lease_from_them_is_not_the_last_word(served, after_health):

@@ -14,7 +14,7 @@ from netqos.model.health import error, info, warning
 from tests.unit.status import sample
 
 
-def test_one_query_gives_the_findings_for_which_an_older_agent_needs_two(served, capsys):
+def test_one_query_gives_the_findings_of_the_pods(served, capsys):
     composition = sample.view().composition
     pods = tuple(
         replace(
@@ -26,9 +26,6 @@ def test_one_query_gives_the_findings_for_which_an_older_agent_needs_two(served,
     main(["status", "-o", "json"])
     out = capsys.readouterr().out
     assert (served.queries, out.count('"odd"')) == ([("a", "status")], 3)
-    served.omit.append("pod_findings")
-    main(["status", "-o", "json"])
-    assert (served.queries[1:], capsys.readouterr().out) == ([("a", "status"), ("a", "pods")], out)
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,6 @@ from netqos.cli.kubectl.main import main
 from netqos.engine.usage.history import History, step
 from netqos.engine.usage.record import Cause, Interval, Use
 from netqos.model.levels import Level, PerDirection
-from netqos.status.schema import base
 from tests.unit.cli.daemon import running
 from tests.unit.status.sample import CRUNCH, PODS, WEB, SampleAgent, view
 
@@ -70,16 +69,6 @@ def test_sort_by_dropped(top):
         "web",
         15,
     )
-
-
-def test_an_older_agent_is_not_taken_for_one_without_throttled_pods(top, monkeypatch):
-    def older(model):
-        return {key: getattr(model, key) for key in model.__slots__ if key != "throttled_share"}
-
-    monkeypatch.setattr(base._ENCODER, "default", older)
-    assert top()[0] == 0
-    code, _, err = top("--throttled")
-    assert (code, "too old" in err) == (3, True)
 
 
 def test_a_cluster_without_agents_is_not_taken_for_one_without_throttled_pods(top, monkeypatch):

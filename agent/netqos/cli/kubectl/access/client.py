@@ -15,11 +15,10 @@ from pathlib import Path
 from typing import TypeVar
 from urllib.parse import urlencode
 
-from netqos.cli.client import InputRejected, NotFound, Problem, Unreachable
+from netqos.cli.client import UPGRADE_HINT, InputRejected, NotFound, Problem, Unreachable
 from netqos.cli.kubectl.access import process
 from netqos.cli.kubectl.access.daemon_set import NAME, DaemonSet
 from netqos.cli.kubectl.access.kubeconfig import Context, context_of
-from netqos.cli.older_daemons import decode_response
 from netqos.cluster.model.documents import Json, dig, mapping, sequence, text
 from netqos.cluster.model.records import parse_node
 from netqos.cluster.model.resources import DAEMON_SETS, EVENTS, NODES, PODS, Resource
@@ -45,14 +44,6 @@ class Forbidden(Problem):
 
 class NoAgent(Unreachable):
     """No agent runs where one is needed, so nothing was sent."""
-
-
-class UnknownArguments(Problem):
-    """The agent's netqosctl is older than some of the arguments, which `rejected` quotes. It has done nothing."""
-
-    def __init__(self, rejected: str) -> None:
-        super().__init__(f"the agent is too old for {rejected}", hint="upgrade the agents")
-        self.rejected = rejected
 
 
 def name_of(document: Json) -> str:
@@ -233,9 +224,7 @@ class Kubectl:
     def ask(self, agent: Json, *arguments: str) -> Json:
         """Run `netqosctl --json` in an agent's pod. Of a command that streams, return the last line."""
         output = self.in_agent(agent, "netqosctl", "--json", *arguments)
-        return _decode(
-            output.strip().rpartition("\n")[2] if arguments[0] == "top" else output, decode_response
-        )
+        return _decode(output.strip().rpartition("\n")[2] if arguments[0] == "top" else output)
 
     def on_each(
         self, nodes: Iterable[str], ask: Callable[[str], T], *, retries: bool = False
@@ -289,9 +278,9 @@ def _is_running(agent: Json) -> bool:
     return _phase(agent) == "Running" and state.keys().isdisjoint({"waiting", "terminated"})
 
 
-def _decode(output: str, loads: Callable[[str], object] = json.loads) -> Json:
+def _decode(output: str) -> Json:
     try:
-        document = loads(output)
+        document = json.loads(output)
     except ValueError:
         document = None
     if not isinstance(document, dict):
@@ -304,7 +293,7 @@ def _problem(code: int, stderr: str) -> Problem:
     message = "; ".join(dict.fromkeys(lines)) or f"kubectl exited with {code}"
     if _EXITED in stderr:
         if code == _USAGE_ERROR and (rejected := message.partition("unrecognized arguments: ")[2]):
-            return UnknownArguments(rejected)
+            return Problem(f"the agent is too old for {rejected}", hint=UPGRADE_HINT)
         return _BY_EXIT_CODE.get(code, Problem)(message.removeprefix("netqosctl: "))
     message = message.removeprefix("error: ")
     if "(Forbidden)" in message or "is forbidden" in message:

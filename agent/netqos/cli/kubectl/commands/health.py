@@ -21,7 +21,6 @@ from netqos.cluster.model.documents import dig, parse_time, text
 from netqos.cluster.model.keys import NAME
 from netqos.cluster.model.resources import DEPLOYMENTS, LEASES
 from netqos.koordinator.load import SEVERITIES
-from netqos.model.finding_codes import effect_of
 
 MAX_NAMED = 3
 MAX_NAME_COLUMNS = 63
@@ -127,7 +126,7 @@ def problems(answer: Json, agents: Mapping[str, Json], asked: Mapping[str, Json]
 
 
 def listed_counts(answer: Json) -> dict[str, Counter[str]]:
-    """Count each node's entries in the list of findings by severity. An older agent's Lease has only its own counts."""
+    """Count each node's entries in the list of findings by severity. A Lease without codes has only counts."""
     listed: dict[str, Counter[str]] = defaultdict(Counter)
     for finding in answer["findings"]:
         for node in finding["nodes"]:
@@ -155,13 +154,7 @@ def show_headline(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
 
 
 def _show_links(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
-    doubts = {
-        node: finding["code"]
-        for finding in answer["findings"]
-        if effect_of(finding["code"]).doubts_protection
-        for node in finding["nodes"]
-    }
-    lines = [*links.lines(answer["links"], doubts, is_detailed=is_detailed), *_not_full(answer, doubts)]
+    lines = [*links.lines(answer["links"], is_detailed=is_detailed), *_not_full(answer)]
     for index, line in enumerate(lines):
         indent = 15 if line.text.startswith("->") else 12
         screen.prose(Span(f"{'' if index else 'links':<12}", "head"), line, hang=indent)
@@ -180,12 +173,12 @@ def _show_missing_totals(screen: Screen, answer: Json) -> None:
         screen.prose(Span(f"{'no total':<12}", "head"), f"{_nodes(nodes)}: {advice}", hang=12)
 
 
-def _not_full(answer: Json, doubts: Mapping[str, str]) -> list[Span]:
+def _not_full(answer: Json) -> list[Span]:
     """Group the links that were not full by what is known of them, and by their directions."""
     directions: dict[tuple[str, str], list[str]] = defaultdict(list)
     for link in answer["links"]:
         if not links.is_listed(link):
-            text = links.not_full_text(link, doubts.get(link["node"], ""))
+            text = links.not_full_text(link)
             directions[link["node"], text].append(link["direction"])
     groups: dict[tuple[str, str], list[str]] = defaultdict(list)
     for (node, text), names in sorted(directions.items()):

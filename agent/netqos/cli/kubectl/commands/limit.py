@@ -9,7 +9,7 @@ from netqos.cli import values
 from netqos.cli.client import Json, NotFound, Unreachable
 from netqos.cli.commands.base import expect_schema
 from netqos.cli.commands.limits import show_override
-from netqos.cli.kubectl.access.client import NoAgent, UnknownArguments
+from netqos.cli.kubectl.access.client import NoAgent
 from netqos.cli.kubectl.command import Command
 from netqos.cli.kubectl.commands.pods import (
     ask_about,
@@ -77,20 +77,10 @@ def run(session: Session) -> int:
 
 
 def _ask_with_author(session: Session, pod: Json, command: tuple[str, ...], flags: list[str]) -> Json:
-    """Run a command with the user and the reason. If the agent rejects one as unknown, run it again without."""
+    """Run a command with the user and the reason."""
     given = {"user": session.kubectl.user(), "reason": session.arguments.reason}
-    author = {name: f"--{name}={value}" for name, value in given.items() if value is not None}
-    try:
-        return ask_about(session, pod, command, *flags, *author.values())
-    except UnknownArguments as problem:
-        unknown = sorted(name for name in author if f"--{name}=" in problem.rejected)
-        if not unknown:
-            raise
-    answer = ask_about(
-        session, pod, command, *flags, *(author[name] for name in author if name not in unknown)
-    )
-    session.note(f"the agent is too old to record the {' and '.join(unknown)}")
-    return answer
+    author = [f"--{name}={value}" for name, value in given.items() if value is not None]
+    return ask_about(session, pod, command, *flags, *author)
 
 
 def _show_ended(screen: Screen, _: Json, *, pod: Json) -> None:

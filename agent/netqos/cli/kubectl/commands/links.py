@@ -1,7 +1,7 @@
 """The links for `kubectl netqos status`: whether each node's services were protected, as its agent has decided.
 
 A Lease has only the share of the time and the reason's code, which is enough to choose the agents that are asked for
-the rest. An older agent decides nothing, so its lines only say how often the link was full.
+the rest.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from netqos.status.presentation.full_text import SHARED_WITH_HOST, TOO_EARLY
 
 MAX_SHOWN = 3
 
+_OTHER_RELEASE = "its agent has another version than this client, and gives no verdict that the client knows"
+
 _LEASE_TEXTS = {
     Protection.PRIORITY.value: "netqos gave services priority over L2",
     Protection.NO_PRIORITY.value: "services had no priority",
@@ -25,17 +27,17 @@ _LEASE_TEXTS = {
 
 
 def from_agent(status: Json, findings: Sequence[Json]) -> dict[str, Json]:
-    """Return a node's measured links by direction. An older agent has none."""
+    """Return a node's measured links by direction."""
     return {
         DIRECTION_NAMES[key]: {
             **direction["recently_full"],
             "mode": status["mode"],
             "enforced_by": enforcers(direction["enforced_by"], findings),
             "not_enforced": direction["not_enforced"],
-            "protection": direction.get("protection"),
+            "protection": direction["protection"],
         }
         for key, direction in status["directions"].items()
-        if direction.get("recently_full")
+        if direction["recently_full"]
     }
 
 
@@ -75,20 +77,15 @@ def is_listed(link: Json) -> bool:
     return was_full(link) or is_concern(link["protection"])
 
 
-def lines(links: Iterable[Json], doubts: Mapping[str, str], *, is_detailed: bool) -> list[Span]:
-    """Describe the listed links, each with its next step. Unless `is_detailed`, only count those after the first few.
-
-    `doubts` has a code for each node with a finding that speaks against an all-clear, which an older agent ignores.
-    """
+def lines(links: Iterable[Json], *, is_detailed: bool) -> list[Span]:
+    """Describe the listed links, each with its next step. Unless `is_detailed`, only count those after the first few."""
     listed = _listed(links)
     shown = listed if is_detailed else listed[:MAX_SHOWN]
     spans = []
     for link in shown:
         style = "warn" if _is_unprotected(link) else ""
-        spans.append(
-            Span(f"{link['node']} {link['direction']}: {_text(link, doubts.get(link['node'], ''))}", style)
-        )
-        if link["protection"] and link["protection"]["hint"]:
+        spans.append(Span(f"{link['node']} {link['direction']}: {_text(link)}", style))
+        if link["protection"]["hint"]:
             spans.append(Span(f"-> {link['protection']['hint']}", "dim"))
     if rest := listed[len(shown) :]:
         unprotected = sum(map(_is_unprotected, rest))
@@ -97,18 +94,12 @@ def lines(links: Iterable[Json], doubts: Mapping[str, str], *, is_detailed: bool
     return spans
 
 
-def not_full_text(link: Json, doubting_code: str) -> str:
-    """Describe a link that is not listed. `doubting_code` is the node's entry in the `doubts` of `lines`."""
+def not_full_text(link: Json) -> str:
+    """Describe a link that is not listed."""
     protection = link["protection"]
-    if protection and protection["reason"] == Reason.TOO_EARLY.value:
+    if protection["reason"] == Reason.TOO_EARLY.value:
         return TOO_EARLY
-    if protection:
-        return str(protection["message"]) or "had room lately, judged by 1 s averages"
-    if doubting_code:
-        return f"below the total lately, but {doubting_code} suggests that a link was full"
-    return (
-        "below the total lately, in 1 s averages; an older agent does not check whether the total is too high"
-    )
+    return str(protection["message"]) or "had room lately, judged by 1 s averages"
 
 
 def _listed(links: Iterable[Json]) -> list[Json]:
@@ -133,40 +124,22 @@ def _from_lease(row: Json) -> dict[str, Json]:
     }
 
 
-def _protection_of(code: str | None) -> Json | None:
+def _protection_of(code: str | None) -> Json:
     """Expand a Lease's code. A row that comes from an agent is never expanded, so the code is a known one."""
-    return (
-        {"state": Reason(code).protection.value, "reason": code, "message": "", "hint": ""} if code else None
-    )
+    if code is None:
+        return {"state": Protection.UNKNOWN.value, "reason": None, "message": _OTHER_RELEASE, "hint": ""}
+    return {"state": Reason(code).protection.value, "reason": code, "message": "", "hint": ""}
 
 
 def _is_unprotected(link: Json) -> bool:
-    if link["protection"]:
-        return is_concern(link["protection"])
-    return link["mode"] == "observe" or bool(link["not_enforced"] or link["bypassed_pods"])
+    return is_concern(link["protection"])
 
 
-def _text(link: Json, doubting_code: str) -> str:
+def _text(link: Json) -> str:
     protection = link["protection"]
-    if protection is None:
-        doubt = f", but {doubting_code} suggests that they had no effect" if doubting_code else ""
-        return f"{full_time(link)}; {_enforcement(link)}{'' if _is_unprotected(link) else doubt}"
     if protection["message"]:
         return str(protection["message"])
     is_shared = protection["reason"] == Reason.SHARED_WITH_HOST.value
     text = SHARED_WITH_HOST if is_shared else _LEASE_TEXTS.get(protection["state"], "")
     text += f" ({protection['reason']})" if is_concern(protection) else ""
     return "; ".join(filter(None, (full_time(link) if was_full(link) else "", text)))
-
-
-def _enforcement(link: Json) -> str:
-    if link["mode"] == "observe":
-        return "only observed"
-    if link["not_enforced"]:
-        return f"levels not enforced: {link['not_enforced']}"
-    state = (
-        f"levels enforced by {', '.join(link['enforced_by'])}" if link["enforced_by"] else "set to enforce"
-    )
-    return (
-        f"{state}, but bypassed by {count(link['bypassed_pods'], 'pod')}" if link["bypassed_pods"] else state
-    )

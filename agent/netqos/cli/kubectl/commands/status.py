@@ -165,7 +165,7 @@ def _in_need_of_details(rows: dict[str, Json], *, asks_all: bool) -> list[str]:
     """Choose among the nodes with a current Lease those whose agent is asked, the worst first.
 
     A Lease has no text, so one node is asked for each code. An error may have ended since the Lease was written, and a
-    Lease without rates can mean that QoS is off. An older agent's Lease has no codes. One observing node is asked too,
+    Lease without rates can mean that QoS is off. One observing node is asked too,
     and so is a node whose Lease was written too early to tell whether its link has room.
     """
     chosen = []
@@ -177,9 +177,8 @@ def _in_need_of_details(rows: dict[str, Json], *, asks_all: bool) -> list[str]:
         codes = {(finding["severity"], finding["code"]) for finding in _findings_in_lease(row)}
         is_unmeasured = all(bps is None for word in DIRECTIONS for bps in row[word]["rates_bps"].values())
         is_unmeasured |= any(row[word]["protection_reason"] == Reason.TOO_EARLY.value for word in DIRECTIONS)
-        lacks_codes = row["findings"]["warning"] and not codes
         codes |= {("mode", "observe")} if row["mode"] == "observe" else set()
-        if asks_all or codes - seen or row["findings"]["error"] or is_unmeasured or lacks_codes:
+        if asks_all or codes - seen or row["findings"]["error"] or is_unmeasured:
             chosen.append(node)
             seen |= codes
     return chosen
@@ -198,14 +197,10 @@ def _ask(kubectl: Kubectl, agents: dict[str, Json], node: str) -> Json:
         raise Problem(_NO_AGENT)
     status = kubectl.ask(agents[node], "status")
     with expect_schema():
-        of_pods = status.get("pod_findings")
-        if of_pods is None:  # an older agent
-            pods = kubectl.ask(agents[node], "pods")["pods"]
-            of_pods = [finding for pod in pods for finding in pod["findings"]]
         # Status has an echo already, unless it repeats `shaping-bypassed`.
         findings = [
             *health.findings_of(status),
-            *(finding for finding in of_pods if not effect_of(finding["code"]).is_echo),
+            *(finding for finding in status["pod_findings"] if not effect_of(finding["code"]).is_echo),
         ]
         return {
             "row": from_agent(status),
@@ -288,8 +283,8 @@ def from_agent(status: Json) -> Json:
             "host_bps": direction_status["host_bps"],
             "headroom_bps": direction_status["headroom_bps"],
             "contention": bool(direction_status["contention"]),
-            "full_share": (direction_status.get("recently_full") or {}).get("full_share"),
-            "protection_reason": (direction_status.get("protection") or {}).get("reason"),
+            "full_share": (direction_status["recently_full"] or {}).get("full_share"),
+            "protection_reason": (direction_status["protection"] or {}).get("reason"),
         }
     counts = Counter(finding["severity"] for finding in health.findings_of(status))
     return {

@@ -14,7 +14,7 @@ from netqos.cli.output.decisions import short
 from netqos.cli.output.format import count
 from netqos.cli.output.observation import THROTTLED_NOTE
 from netqos.cli.output.screen import Column, Screen, Span
-from netqos.cli.output.throttling import Figures, held_share, level_note, measures_throttling, throttled_cell
+from netqos.cli.output.throttling import Figures, held_share, level_note, throttled_cell
 from netqos.cli.output.top import POD_PACKET_RATES, POD_RATES, THROTTLING
 from netqos.cli.values import POD_ORDERS
 from netqos.cluster.model.documents import dig, text
@@ -80,12 +80,10 @@ def run(session: Session) -> int:
         if node not in agents:
             raise kubectl.no_agent("there", daemon_set, node)
         known = kubectl.ask(agents[node], "pods")
-        rates = kubectl.ask(agents[node], "top", "--count=2")  # an older agent's first frame has no rates
+        rates = kubectl.ask(
+            agents[node], "top", "--count=2"
+        )  # the first frame can come from too short an interval
         with expect_schema():
-            if arguments.throttled and not measures_throttling(known["pods"]):
-                raise Problem("the agent is too old to measure throttling")
-            if arguments.sort_by == "packets" and "packets" not in rates:
-                raise Problem("the agent is too old to report packet rates")
             return [
                 _row(pods[known_pod["uid"]], known_pod, rates)
                 for known_pod in known["pods"]
@@ -129,8 +127,8 @@ def _row(pod: Json, known: Json, frame: Json) -> Json:
             "limit_bps": known["limits"][word]["bps"],
             "limit_enforced": bool(known["limits"][word]["enforced_by"]),
             "packets_per_s": dig(frame, "packets", known["uid"], key),
-            "packet_rate": known["limits"][word].get("packet_rate"),
-            "packet_rate_enforced": known["limits"][word].get("packet_rate_enforced", False),
+            "packet_rate": known["limits"][word]["packet_rate"],
+            "packet_rate_enforced": known["limits"][word]["packet_rate_enforced"],
             "throttled_share": known["limits"][word]["throttled_share"],
             "waiting_share": known["limits"][word]["waiting_share"],
             "shared_limit_bps": known["limits"][word]["shared_bps"],

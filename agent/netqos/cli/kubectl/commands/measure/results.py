@@ -190,12 +190,12 @@ def _headroom_bps(readings: Readings, direction: Direction) -> int:
 def _settings(readings: Readings, direction: Direction, rates: _Rates) -> Iterator[tuple[str, str]]:
     """Yield the settings that held the load, by the agent's record or because the rate reached them.
 
-    The record alone is not enough: an older agent has none, and it does not cover a CNI's limits or terway-qos.
+    The record alone is not enough: it does not cover a CNI's limits or terway-qos.
     """
     limit = readings.load_pod["limits"][direction.pod_word]
     is_enforcing = readings.after["mode"] == "enforce"
     # An observing agent records what would have held the pod.
-    shares = limit.get("held_shares", {}) if is_enforcing else {}
+    shares = limit["held_shares"] if is_enforcing else {}
     causes = {cause for cause in Cause if shares.get(cause.value, 0) >= MIN_HELD_SHARE}
     if Cause.SHARED_LIMIT in causes:
         yield "pod-limit", f"the namespace's shared limit of {short(limit['shared_bps'])} held it"
@@ -210,11 +210,9 @@ def _settings(readings: Readings, direction: Direction, rates: _Rates) -> Iterat
         and rates.own_bps >= ROUGHLY_REACHED * limit["packet_rate"] * _FRAME_BITS
     ):
         yield "pod-limit", f"the pod's packet rate of {short(limit['packet_rate'])} held it"
-    if is_enforcing and (shared_bps := limit.get("shared_bps")):
-        # The uplinks' other traffic may be that of the same namespace.
-        reached = REACHED if "held_shares" in limit else ROUGHLY_REACHED
-        if rates.sent_bps >= reached * shared_bps:
-            yield "pod-limit", f"the namespace's shared limit of {short(shared_bps)} may have held it"
+    # The uplinks' other traffic may be that of the same namespace.
+    if is_enforcing and (shared_bps := limit["shared_bps"]) and rates.sent_bps >= REACHED * shared_bps:
+        yield "pod-limit", f"the namespace's shared limit of {short(shared_bps)} may have held it"
     if Cause.LEVEL in causes:
         yield "total", "the load waited for L2's share of the enforced total"
 
@@ -226,12 +224,11 @@ def _levels(
     before, after = (status["directions"][direction.value] for status in (readings.before, readings.after))
     if not after["total_bps"] or (ceiling_bps := after["levels"]["L2"]["ceiling_bps"]) is None:
         return
-    # The published files count as a backend that does not lend. Without the record, a rough match is the safer one.
-    has_record = "held_shares" in readings.load_pod["limits"][direction.pod_word]
+    # The published files count as a backend that does not lend.
     is_exact = all(
         backend["lends"] and backend["modes"].get(direction.value) != "police"
         for name, backend in readings.after["backends"].items()
-        if not (has_record and name == "files")
+        if name != "files"
     )
     reached = REACHED if is_exact else ROUGHLY_REACHED
     # The capacity estimator can lower the total during the load.
