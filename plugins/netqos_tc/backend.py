@@ -30,7 +30,6 @@ from netqos_tc.diagnostics import iptables_legacy
 from netqos_tc.diagnostics.checks import BypassDetector, CounterChecks
 from netqos_tc.diagnostics.edge_matches import EdgeMatches
 from netqos_tc.diagnostics.priority_scan import PriorityScanner
-from netqos_tc.diagnostics.stuck_queues import StuckQueues
 from netqos_tc.diagnostics.unclassified import EGRESS, INBOUND, Watch
 from netqos_tc.fastpath import TcFastPath
 from netqos_tc.htb import classids
@@ -53,6 +52,7 @@ from netqos_tc.plan.desired import KernelFeatures, PlanScope, TcPlan, make_plan
 from netqos_tc.plan.findings import is_obstructed
 from netqos_tc.plan.verification import LastPlan
 from netqos_tc.sampler import IngressSources
+from netqos_tc.stuck_queues import StuckQueues
 
 TRUSTED_S: Final = 0.3
 """How long the agent may plan from an observation without a drift check: one drift poll interval."""

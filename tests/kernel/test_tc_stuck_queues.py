@@ -11,8 +11,8 @@ from netqos.rig.devices import batch
 from netqos.testing import states
 from netqos.testing.clock import FakeClock
 from netqos.testing.states import M
-from netqos_tc.diagnostics.stuck_queues import POLL_S, STUCK_S
 from netqos_tc.model import handles
+from netqos_tc.stuck_queues import POLL_S, STUCK_S
 from testbed.namespaces import tc_host
 from testbed.namespaces.tc_node import WIRE_PORT, id_of, shaped_node
 from testbed.waiting import wait_until

@@ -1,7 +1,5 @@
 """docs/findings.md has every finding that the code can make, with its severities, and no other.
 
-A code that is no longer raised keeps its row, whose description then begins with those words.
-
 The code is read, not run: where a module makes findings, a word with a hyphen is a code, unless it is named here.
 """
 
@@ -41,7 +39,7 @@ NO_CODES = {
         "system-critical",
         "system-node-critical",
     ),
-    *("backends-used", "last-good", "mode-chosen"),
+    *("backends-used", "last-good", "mode-chosen", "monitor-retrying"),
     "utf-8",
 }
 

@@ -153,7 +153,7 @@ class LeafQueueSpec:
 
     The `tbf` does not shape; it only splits GSO packets larger than `split_bytes`. With `fair`, it queues them in
     an fq_codel child instead of its own FIFO. A qdisc of any other kind is observed with its limit, or 0.
-    `is_stuck` means that it holds packets but has stopped sending (`netqos_tc.diagnostics.stuck_queues`).
+    `is_stuck` means that it holds packets but has stopped sending (`netqos_tc.stuck_queues`).
     """
 
     kind: str = BFIFO
