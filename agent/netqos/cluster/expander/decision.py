@@ -12,9 +12,9 @@ from netqos.cluster.expander import scale_ups
 from netqos.cluster.expander.capacity_quotas import read_managed
 from netqos.cluster.expander.choice import Drop
 from netqos.cluster.expander.plan import Plan, plan
-from netqos.cluster.expander.release import is_asked_again
+from netqos.cluster.expander.release import may_free
 from netqos.cluster.expander.wire import Option
-from netqos.cluster.model.documents import Json
+from netqos.cluster.model.documents import Json, sequence, text
 from netqos.cluster.model.kinds import parse_domain
 from netqos.cluster.model.records import Pod, is_finished, parse_pod
 from netqos.cluster.model.resources import DOMAINS, PODS
@@ -24,6 +24,7 @@ from netqos.telemetry.logs import get_logger
 _PATIENCE_S = 2.5
 """The autoscaler keeps every option after 5 s, so a choice without a reservation is better than a late one."""
 _LIST_PODS_S = 1.0
+_MAX_READ_PODS = 250
 
 _LOG = get_logger("netqos.cluster.expander")
 
@@ -39,7 +40,7 @@ async def decide(context: Context, options: Sequence[Option]) -> Sequence[Option
         _LOG.warning("scale-up-not-reserved", reason=str(problem) or "the API server did not answer in time")
         view = context.view
         domains = list(view.domains.values())
-        answer = plan(options, view, domains, quotas, waiting=view.unbound_pods(), now_s=time.time())
+        answer = plan(options, view, domains, quotas, waiting=_watched_pods(context), now_s=time.time())
     _report(context, answer.drops)
     if not context.options.is_enforcing:
         return options
@@ -56,8 +57,8 @@ async def _plan_and_reserve(context: Context, options: Sequence[Option], quotas:
         domains = {
             domain.name: domain for domain in map(parse_domain, await context.home.list(DOMAINS.path()))
         }
-        if waiting is None and is_asked_again(options, domains.values()):
-            waiting = await _list_waiting_pods(context)
+        if waiting is None and may_free(options, domains.values(), now_s):
+            waiting = await _waiting_pods(context)
         answer = plan(options, context.view, list(domains.values()), quotas, waiting=waiting, now_s=now_s)
         try:
             for name, entries in answer.entries.items() if context.options.is_enforcing else ():
@@ -70,17 +71,32 @@ async def _plan_and_reserve(context: Context, options: Sequence[Option], quotas:
             return answer
 
 
-async def _list_waiting_pods(context: Context) -> list[Pod] | None:
-    """Read the pods without a node, or return None. The watch may not yet have a pod that the autoscaler has."""
+async def _waiting_pods(context: Context) -> list[Pod] | None:
+    """Return the pods without a node, or None if they are unknown.
+
+    The API server is asked first, because the watch may not yet have a pod that the autoscaler has. In a large cluster
+    that list is too long or too slow for the autoscaler's patience, and would hold up admission while it is parsed.
+    """
+    query = {"fieldSelector": "spec.nodeName=", "limit": _MAX_READ_PODS}
     try:
         async with asyncio.timeout(_LIST_PODS_S):
-            documents = await context.home.list(PODS.path(), query={"fieldSelector": "spec.nodeName="})
-    except (ApiError, TimeoutError) as problem:
+            page = await context.home.get(PODS.path(), query=query)
+    except (ApiError, TimeoutError):
+        return _watched_pods(context)
+    if text(page, "metadata", "continue"):
+        return _watched_pods(context)
+    documents = sequence(page, "items")
+    return [parse_pod(document, context.settings) for document in documents if not is_finished(document)]
+
+
+def _watched_pods(context: Context) -> list[Pod] | None:
+    """Return the view's pods without a node, or None while their watch fails."""
+    if not context.view.pods.is_fresh:
         _LOG.warning(
-            "scale-ups-not-released", error=str(problem) or "the waiting pods were not listed in time"
+            "scale-ups-not-released", error="the waiting pods are unknown, because their watch fails"
         )
         return None
-    return [parse_pod(document, context.settings) for document in documents if not is_finished(document)]
+    return list(context.view.unbound_pods())
 
 
 def _report(context: Context, drops: Iterable[Drop]) -> None:

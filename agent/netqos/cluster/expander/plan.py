@@ -108,6 +108,7 @@ def _new_entries(
         # another domain are then not part of this scale-up.
         may_be_split = domain.is_capped or domain.max_nodes == math.inf
         among = offered if may_be_split else [domain]
+        stored = releases[domain.name].domain
         names = [other.name for other in among]
         earlier: Counter[str] = Counter()
         for other in among:
@@ -118,12 +119,19 @@ def _new_entries(
             among=names,
             among_target=census.size(names).nodes + earlier.total() + choice.count,
             claims_bps=choice.claims_bps,
-            overlaps=not may_be_split and any(domain.reserved.values()),
+            node_groups=() if may_be_split else _expected_groups(choice.options, domain, stored),
             now_s=census.now_s,
         )
-        approved = _approved(choice.options, releases[domain.name].domain)
+        approved = _approved(choice.options, stored)
         entries[domain.name] = entry | scale_ups.format_options(approved, invented=invented)
     return entries
+
+
+def _expected_groups(options: Sequence[Option], state: DomainState, domain: Domain) -> set[str]:
+    """Return the node groups of the options, and those of the domain's entries that still expect nodes."""
+    entries = mapping(domain.status, FIELD)
+    earlier = (scale_ups.groups(entries[key]) for key, nodes in state.reserved.items() if nodes)
+    return {option.group for option in options}.union(*earlier)
 
 
 def _approved(options: Sequence[Option], domain: Domain) -> list[Approved]:

@@ -1,4 +1,4 @@
-"""Free the reserved nodes that the autoscaler has given up, as when a spot group has no machines. No I/O.
+"""Free the reserved nodes that the autoscaler does not expect, as when a spot group has no machines. No I/O.
 
 The autoscaler never reports a failed node. In each loop it packs all waiting pods anew, in any order, onto the nodes
 that it still expects, and asks for the pods that are left over. So a pod that it asks for again may only have lost its
@@ -8,6 +8,9 @@ Hence the rule: such a reservation expects at most one node for each waiting pod
 Say four pods have reserved four nodes. If two more pods arrive and the autoscaler asks for any two of the six, four
 pods are not in the request, and all four nodes stay reserved. If no pod arrives and it asks for three of the four,
 one node stays reserved.
+
+The same rule holds if the request offers all `groups` of a reservation, because each of them has a pod that fits on its
+empty node. That frees the nodes of an option which the autoscaler did not take.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from netqos.cluster.expander import pod_sets, scale_ups
-from netqos.cluster.expander.scale_ups import FIELD, Census, Expected
+from netqos.cluster.expander.scale_ups import FIELD, QUIET_S, Census, Expected
 from netqos.cluster.expander.wire import Option
 from netqos.cluster.model.documents import Json, count, mapping
 from netqos.cluster.model.kinds import Domain
@@ -41,11 +44,11 @@ class _Remainder:
     claims_bps: PerDirection[int]
 
 
-def is_asked_again(options: Sequence[Option], domains: Iterable[Domain]) -> bool:
-    """Return whether a request has a pod of some reservation. Only then do the waiting pods matter."""
+def may_free(options: Sequence[Option], domains: Iterable[Domain], now_s: float) -> bool:
+    """Return whether the rule applies to some reservation. Only then do the waiting pods matter."""
     asked = _asked_pods(options)
     entries = (entry for domain in domains for entry in mapping(domain.status, FIELD).values())
-    return any(_lists_any(entry, asked) for entry in entries)
+    return any(_lists_any(entry, asked) or _is_offered_again(entry, options, now_s) for entry in entries)
 
 
 class Request:
@@ -63,8 +66,10 @@ class Request:
         asked = _asked_pods(options)
         self.key = pod_sets.request_key(asked, census.now_s)
         self._asked = frozenset() if waiting is None else asked
-        # The autoscaler ignores a pod with a scheduling gate.
-        others = [pod for pod in waiting or () if not pod.gates and pod_sets.digest_of(pod) not in asked]
+        self._options = () if waiting is None else options
+        others = [
+            pod for pod in waiting or () if _may_take_a_node(pod) and pod_sets.digest_of(pod) not in asked
+        ]
         # Overlapping domains have the same entry under the same key.
         invented = {
             key: scale_ups.invented_pods(entry)
@@ -78,7 +83,7 @@ class Request:
         )
 
     def release(self, domain: Domain) -> Released:
-        """Shrink or remove each of a domain's reservations that has a pod of the request."""
+        """Shrink or remove each of a domain's reservations to which the rule applies."""
         entries = mapping(domain.status, FIELD)
         expected = scale_ups.expected(domain, self._census)
         remainders = {key: self._remainder(key, entries[key], rest) for key, rest in expected.items()}
@@ -100,13 +105,16 @@ class Request:
     def _remainder(self, key: str, entry: Json, rest: Expected) -> _Remainder:
         if key == self.key:  # written by this request, before a conflict in another domain
             return _Remainder(nodes=0, claims_bps=PerDirection(tx=0, rx=0))
-        if not _lists_any(entry, self._asked):
+        if _is_offered_again(entry, self._options, self._census.now_s):
+            nodes = self._other_pods
+        elif _lists_any(entry, self._asked):
+            # The expander does not learn which option the autoscaler took, so the one with the most nodes left counts.
+            nodes = max(
+                option.nodes if option.pods.isdisjoint(self._asked) else min(option.nodes, self._other_pods)
+                for option in scale_ups.approved_options(entry)
+            )
+        else:
             return _Remainder(nodes=rest.nodes, claims_bps=rest.claims_bps)
-        # The expander does not learn which option the autoscaler took, so the one with the most nodes left counts.
-        nodes = max(
-            option.nodes if option.pods.isdisjoint(self._asked) else min(option.nodes, self._other_pods)
-            for option in scale_ups.approved_options(entry)
-        )
         claims_bps = rest.claims_bps
         if not scale_ups.invented_pods(entry):
             claims_bps = PerDirection(
@@ -126,12 +134,27 @@ class Request:
         }
 
 
+def _may_take_a_node(pod: Pod) -> bool:
+    """Leave out a pod with a scheduling gate, and the pod of a DaemonSet, which is tied to an existing node."""
+    return not pod.gates and (pod.owner is None or pod.owner.kind != "DaemonSet")
+
+
 def _asked_pods(options: Sequence[Option]) -> frozenset[bytes]:
     return frozenset().union(*(option.pods for option in options))
 
 
 def _lists_any(entry: object, pods: frozenset[bytes]) -> bool:
     return any(not option.pods.isdisjoint(pods) for option in scale_ups.approved_options(entry))
+
+
+def _is_offered_again(entry: object, options: Sequence[Option], now_s: float) -> bool:
+    """Return whether the request offers all groups of an entry.
+
+    A young entry is left alone, because the cloud may not show the autoscaler a group's new size at once.
+    """
+    groups = scale_ups.groups(entry)
+    offered = {option.group for option in options}
+    return bool(groups) and groups <= offered and scale_ups.age_s(entry, now_s) > QUIET_S
 
 
 def _target(entry: Json) -> int:

@@ -4,6 +4,9 @@ An entry's `target` is the domain's size once this and all earlier scale-ups are
 in order as nodes join. The autoscaler may split the nodes over the groups that it offered, so `amongTarget` is the
 same figure for all their domains together, which are named in `among`. `options` lists the approved options,
 each with its nodes and pods, and `inventedPods` counts the pods that only the autoscaler knows.
+
+Where only the expander keeps `maxNodes`, an entry also has `groups`: the node groups from which its nodes may come.
+These include the groups of the earlier entries, because the nodes of a fast group use up the entry of a slow one.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from netqos.cluster.api.client import ApiError, Client
 from netqos.cluster.api.store import Trigger
 from netqos.cluster.expander.pod_sets import format_pods, parse_pods
 from netqos.cluster.ledgers.ledger import format_amounts, parse_amounts
-from netqos.cluster.model.documents import Json, count, dig, format_time, mapping, parse_time, sequence, text
+from netqos.cluster.model.documents import Json, count, format_time, mapping, parse_time, sequence, text
 from netqos.cluster.model.keys import STARTUP_TAINT
 from netqos.cluster.model.kinds import Domain
 from netqos.cluster.model.records import Node
@@ -36,8 +39,7 @@ LIFETIME_S = 15 * 60
 QUIET_S = 3 * 60
 """The nodes of one scale-up join together. This long after the last, the autoscaler has probably cut the count.
 
-That does not hold once scale-ups overlap, because the nodes that have joined may be those of a faster group. So where
-only the expander keeps `maxNodes`, an entry that `overlaps` others makes all of them wait for their whole lifetime.
+A late node would disprove that guess and pass `maxNodes`, so it does not apply to an entry with `groups`.
 """
 
 _PRUNE_S = 30.0
@@ -106,11 +108,7 @@ class Census:
 
 def expected(domain: Domain, census: Census) -> dict[str, Expected]:
     """Return what each entry of a domain still waits for, leaving out the finished ones."""
-    entries = mapping(domain.status, FIELD)
-    may_end_early = not any(dig(entry, "overlaps") for entry in entries.values())
-    rests = {
-        key: _rest(entry, domain.name, census, may_end_early=may_end_early) for key, entry in entries.items()
-    }
+    rests = {key: _rest(entry, domain.name, census) for key, entry in mapping(domain.status, FIELD).items()}
     return {key: rest for key, rest in rests.items() if rest is not None}
 
 
@@ -132,7 +130,17 @@ def invented_pods(entry: object) -> int:
     return count(entry, "inventedPods") or 0
 
 
-def _rest(entry: object, domain: str, census: Census, *, may_end_early: bool) -> Expected | None:
+def groups(entry: object) -> set[str]:
+    """Return the node groups from which the nodes of an entry may come, if it names them."""
+    return {name for name in sequence(entry, "groups") if isinstance(name, str)}
+
+
+def age_s(entry: object, now_s: float) -> float:
+    """Return the time since an entry was approved."""
+    return now_s + LIFETIME_S - (parse_time(text(entry, "until")) or 0)
+
+
+def _rest(entry: object, domain: str, census: Census) -> Expected | None:
     nodes = count(entry, "nodes") or 0
     target = count(entry, "target") or 0
     among_target = count(entry, "amongTarget") or target
@@ -140,9 +148,9 @@ def _rest(entry: object, domain: str, census: Census, *, may_end_early: bool) ->
     joint = census.size(among(entry, domain))
     absent = min(nodes, target - own.nodes, among_target - joint.nodes)
     unstarted = min(nodes, target - own.started, among_target - joint.started)
-    if may_end_early and 0 < absent < nodes and census.now_s - joint.newest_s > QUIET_S:
+    if not groups(entry) and 0 < absent < nodes and census.now_s - joint.newest_s > QUIET_S:
         absent, unstarted = 0, unstarted - absent
-    if unstarted <= 0 or (parse_time(text(entry, "until")) or 0) <= census.now_s:
+    if unstarted <= 0 or age_s(entry, census.now_s) >= LIFETIME_S:
         return None
     claims = parse_amounts(mapping(entry, "claims"))
     claims_bps = PerDirection(tx=claims["egress"], rx=claims["ingress"])
@@ -160,7 +168,7 @@ def new_entry(
     among: Collection[str],
     among_target: int,
     claims_bps: PerDirection[int],
-    overlaps: bool,
+    node_groups: Collection[str],
     now_s: float,
 ) -> Json:
     """Build an entry without its pods. It names every field, because a retry is merged into the first attempt."""
@@ -171,7 +179,7 @@ def new_entry(
         "amongTarget": among_target,
         "claims": format_claims(claims_bps),
         "until": format_time(now_s + LIFETIME_S),
-        "overlaps": overlaps or None,
+        "groups": sorted(node_groups) or None,
     }
 
 

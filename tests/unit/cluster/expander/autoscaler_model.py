@@ -42,11 +42,15 @@ _SCAN_S, _READY_S, _BACKOFF_S = 10, 30, 300
 
 @dataclass
 class Group:
-    """A node group. After `join_s` its machines join the cluster, or the cloud reports that it has none."""
+    """A node group. After `join_s` its machines join the cluster, or the cloud reports that it has none.
+
+    Every second machine of a scale-up joins `late_s` later.
+    """
 
     rack: str
     cpus: int = NODE_CPUS
     join_s: int = 60
+    late_s: int = 0
     max_size: float = math.inf
     has_machines: bool = True
     backoff_end_s: float = 0
@@ -246,8 +250,9 @@ class Cluster:
         for _ in range(min(options[best][0], self._headroom(best))):
             added[min(added, key=lambda group: self._target(group) + added[group])] += 1
         for group, count in added.items():
-            launch = (self.now_s + self.groups[group].join_s, group)
-            self._launched += [launch] * min(count, self._headroom(group))
+            for number in range(min(count, self._headroom(group))):
+                delay_s = self.groups[group].join_s + number % 2 * self.groups[group].late_s
+                self._launched.append((self.now_s + delay_s, group))
 
     def _ask(self, options):
         def encoded(pod):

@@ -55,6 +55,7 @@ def random_cluster(chance, order):
                 zone,
                 cpus=chance.choice([2, 4, 4, 8]),
                 join_s=chance.choice([30, 60, 90, 150, 480]),
+                late_s=chance.choice([0, 0, 300]),
                 max_size=chance.choice([2, 4, math.inf, math.inf]),
                 has_machines=chance.random() > 0.25,
             )
@@ -99,6 +100,34 @@ def test_the_nodes_of_a_fast_group_do_not_end_the_reservation_of_a_slow_one(fast
     add_pods(cluster, 1, cpus=3)
     cluster.run(300)
     assert cluster.sizes == {"a": 2 + fast_pods}
+
+
+@pytest.mark.parametrize("is_pod_deleted", [False, True])
+def test_a_node_that_joins_long_after_the_others_stays_reserved(is_pod_deleted):
+    cluster = Cluster(Mode.AUTOSCALED, expander=True)
+    cluster.rack("a", nodes=0, maxNodes=2)
+    cluster.groups = {"small": Group("a", late_s=480), "large": Group("a", cpus=8)}
+    add_pods(cluster, 2)
+    cluster.run(300)
+    if is_pod_deleted:
+        cluster.view.pods.put(cluster.pending[0].name, None)
+    add_pods(cluster, 1, cpus=8)
+    cluster.run(400)
+    assert cluster.sizes == {"a": 2}
+
+
+@pytest.mark.parametrize("batches", [1, 2])
+def test_the_nodes_of_an_option_that_was_not_taken_are_freed_for_later_pods(batches):
+    cluster = Cluster(Mode.AUTOSCALED, expander=True)
+    cluster.rack("a", nodes=0, maxNodes=4 * batches)
+    cluster.groups = {"large": Group("a", cpus=16), "small": Group("a")}
+    for _ in range(batches):
+        add_pods(cluster, 4)
+        cluster.run(10)
+    cluster.run(240)
+    add_pods(cluster, 4)
+    cluster.run(10)
+    assert cluster.bought("a") == batches + 1
 
 
 @pytest.mark.parametrize("bound", [{"maxNodes": 4}, {"capacity": {"egress": "1G"}}], ids=str)

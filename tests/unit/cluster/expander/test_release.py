@@ -10,6 +10,7 @@ from netqos.cluster.expander.plan import MAX_LISTED_PODS, plan
 from netqos.cluster.expander.scale_ups import FIELD, Census, approved_options, expected
 from netqos.cluster.expander.wire import decode_request
 from netqos.cluster.model.placement import Mode
+from netqos.cluster.model.records import owner_of
 from netqos.cluster.placement.room import MBIT, Rooms
 from netqos.settings.values import Settings
 from testbed.cluster.autoscaler import encode_request, field
@@ -61,6 +62,16 @@ def test_another_waiting_pod_may_have_taken_the_node_unless_it_is_gated(cluster,
     ask(cluster, (1, [first]))
     other = cluster.pod(100)
     cluster.view.pods.put(other, replace(cluster.view.pods.get(other), gates=gates))
+    assert ask(cluster, (1, [first])) == rests
+
+
+@pytest.mark.parametrize(("kind", "rests"), [("Job", [(1, 100), (1, 100)]), ("DaemonSet", [(1, 100)])])
+def test_the_waiting_pod_of_a_daemonset_takes_no_new_node(cluster, kind, rests):
+    first = cluster.pod(100)
+    ask(cluster, (1, [first]))
+    other = cluster.pod(100)
+    owner = owner_of({"metadata": {"ownerReferences": [{"kind": kind, "uid": "1", "controller": True}]}})
+    cluster.view.pods.put(other, replace(cluster.view.pods.get(other), owner=owner))
     assert ask(cluster, (1, [first])) == rests
 
 
