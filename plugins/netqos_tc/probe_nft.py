@@ -174,7 +174,8 @@ def _no_cgroups(problem: NetqosError) -> Finding:
         "backend tc",
         "not enforced: workloads matched by cgroup v2 and pods on the host network; limits by address still work; "
         f"{problem.message}",
-        hint="use Linux 5.13 or newer with CONFIG_NFT_SOCKET, CONFIG_NFT_HASH and nftables 0.9.9 or newer, or cgroup v1 with net_cls",
+        hint="use Linux 5.13 or newer with CONFIG_NFT_SOCKET, CONFIG_NFT_HASH and nftables 0.9.9 or newer, "
+        "or cgroup v1 with net_cls",
     )
 
 

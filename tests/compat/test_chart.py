@@ -24,5 +24,5 @@ def test_the_chart_renders_with_released_values_in_place_of_its_own(released, re
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     assert "kind: DaemonSet" in done.stdout
-    assert ("kind: Deployment" in done.stdout) == bool(enabled)
+    assert ("kind: Deployment" in done.stdout) == ("value controller.enabled" in keys)
     assert [line for line in done.stdout.splitlines() if "<nil>" in line or line.endswith(("=", '="'))] == []

@@ -140,7 +140,7 @@ async def test_a_limiter_goes_on_when_its_bucket_shrinks_below_a_waiting_gso_pac
             for _ in range(3):
                 sender.sendto(bytes(56_000), (address, WIRE_PORT))
 
-    await settle(node, clock, limited(node, 50_000, within_node=True, burst_bytes=60_000))
+    await settle(node, clock, limited(node, 120_000, within_node=True, burst_bytes=60_000))
     queue = Queue(node, 0, direction, is_limiter=True)
     web = node.rig.pod("web")
     sender, receiver = (web, node.rig.node) if direction is TX else (node.rig.node, web)
@@ -155,7 +155,7 @@ async def test_a_limiter_goes_on_when_its_bucket_shrinks_below_a_waiting_gso_pac
 @each_direction
 @each_kind
 async def test_a_stuck_queue_with_the_right_parameters_is_replaced(
-    node, clock, monkeypatch, direction, is_limiter
+    node, clock, monkeypatch, *, direction, is_limiter
 ):
     await settle(node, clock, limited(node, 20_000, within_node=is_limiter))
     queue = Queue(node, await node.minor("web"), direction, is_limiter=is_limiter)

@@ -192,7 +192,7 @@ def load_at_boot(rig, version, saved):
 @pytest.mark.parametrize(
     ("uplinks", "expected"), [(["up0"], "iif"), (["up0", "up1"], "@sums")], ids=["one", "two"]
 )
-def test_a_saved_firewall_loads_at_boot_with_the_tables_of_netqos(rig, own, hosts, uplinks, expected):
+def test_a_saved_firewall_loads_at_boot_with_the_tables_of_netqos(rig, own, hosts, *, uplinks, expected):
     add_second_nic(rig)
     settings = configuration(rig)
     for limited in settings["workloads"]:

@@ -78,7 +78,7 @@ def is_listed(link: Json) -> bool:
 
 
 def lines(links: Iterable[Json], *, is_detailed: bool) -> list[Span]:
-    """Describe the listed links, each with its next step. Unless `is_detailed`, only count those after the first few."""
+    """Describe the listed links, each with its next step. Unless `is_detailed`, count all but the first few."""
     listed = _listed(links)
     shown = listed if is_detailed else listed[:MAX_SHOWN]
     spans = []
