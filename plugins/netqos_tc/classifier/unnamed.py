@@ -61,7 +61,7 @@ def cgroup_key(cgroup_id: int) -> int:
     """Compute `cgroup_field` for a cgroup: the lookup3 hash of its id, scaled as in net/netfilter/nft_hash.c."""
     encoded = cgroup_id.to_bytes(8, sys.byteorder)
     start = _JHASH_START + len(encoded) + _SEED
-    words = [(start + word) & _MAX_U32 for word in (*struct.unpack("<II", encoded), 0)]
+    words: list[int] = [(start + word) & _MAX_U32 for word in (*struct.unpack("<II", encoded), 0)]
     for step, bits in enumerate(_JHASH_ROTATIONS):
         source = words[(step + 1) % 3]
         target = (step + 2) % 3
