@@ -172,7 +172,10 @@ class Reconciler:
         return await done
 
     async def run_pass(self) -> Mapping[str, ApplyResult]:
-        """Reconcile every backend that has a new desired state, drift, or a retry due."""
+        """Reconcile every backend that has a new desired state, drift, or a retry due.
+
+        A pass for which a `request` waits is forced. Until the mode is known, a pass leaves the kernel as it is.
+        """
         started_s = self._clock.monotonic()
         waiting = self._waiting
         self._waiting = []
@@ -246,13 +249,17 @@ class Reconciler:
         )
 
     async def _prepare(self) -> tuple[DesiredState, Completeness]:
-        """Choose the mode and the backends, and then compute the desired state for what those backends can do."""
+        """Choose and save the mode and the backends, and then compute the desired state for what those can do.
+
+        Also return the sources for which these choices were made. Another may deliver during a probe.
+        """
         delivered = self.inputs.delivered.value
         self._choose_mode()
         self.mode.commit()
         await self._select_backends()
         self.backend_set.commit()
-        if self.mode.is_enforcing and self._pulls_up_to_bps() is not None:
+        # `node.hostIngress: auto` depends on the capabilities, which only a probe yields.
+        if self.mode.is_enforcing and self.inputs.settings.value.host_ingress == "auto":
             for runner in self.backend_set.runners.values():
                 if not runner.cannot_run:
                     await runner.probe()
@@ -340,6 +347,7 @@ class Reconciler:
         for name, runner in runners.items():
             if name in self.choice.names and runner.capabilities is not None:
                 harmless_codes |= runner.capabilities.expected_findings
+        # A backend that is being retired still shapes, and misses redirected packets.
         if runners and all(
             runner.capabilities and runner.capabilities.sees_redirects for runner in runners.values()
         ):

@@ -1,9 +1,13 @@
 """Define the netdev table at the uplinks' edge, for packets that `inet netqos` cannot classify in time.
 
+Its main job is to shape the host's downloads. A packet for a socket of the host is past every qdisc before its socket
+is known. So the egress hook records each connection that sends, under the addresses and ports that it has on the wire.
+The ingress hook looks that up, and forwards the packet to the IFB.
+
 These are the chains of a node that shapes its image pulls and has the one uplink eth0, with ifindex 2. The rules for
 IPv6 and for the ports 80 and 5000 are left out. SENT and RECEIVED stand for a connection's addresses and ports, with
-the remote end first. 4e51:10f and 4e51:10d are the host's egress classes, and the map `leaves` turns 4e51:10f into
-the IFB's leaf for downloads.
+the remote end first. 4e51:10f is the host's egress class, and 4e51:10d the class of its thin flows. The map `leaves`
+turns 4e51:10f into the IFB's leaf for downloads.
 
     chain out2 {           # egress hook of eth0; see `_outgoing`
         tcp dport 443 jump downloads_out
@@ -34,10 +38,9 @@ the IFB's leaf for downloads.
         meta priority & 0xffff0000 == 0x4e530000 update @alive { meta protocol } drop
     }
 
-The host's downloads need this detour, because a packet for a socket of the host is past every qdisc before its socket
-is known. So the egress hook records the class of each connection that sends, under the addresses and ports that it has
-on the wire, and the ingress hook looks that up. NAT does not matter there. The IFB, whose ifindex is 1313996800,
-returns a packet to its device behind the ingress hook.
+The first rule of `in2` counts all packets except those of IPsec, which pass the hook twice. The IFB returns a packet to
+its device behind the ingress hook. `numgen` only names the IFB by its ifindex (`netqos_tc.classifier.unnamed`). The
+element of `alive` expires after 100 ms, and the XOR marks the copy that renews it as a probe.
 
 Other nodes have further chains, for three kinds of workloads:
 
@@ -46,8 +49,8 @@ Other nodes have further chains, for three kinds of workloads:
   (`_by_address`, `_pod_in`).
 - Where a CNI's `ingress` qdisc excludes clsact, a chain on the egress hook of the pod's device does the redirect.
 
-The control loop averages the bytes of the host's slow connections (`THIN`) over 2 s before it reserves capacity for
-them, because the start of every download would otherwise take L0's guarantee away for seconds.
+The counters are for the control loop. It averages `thin` over 2 s before it reserves capacity for the host's slow
+connections, because the start of every download would otherwise take L0's guarantee away for seconds.
 """
 
 from __future__ import annotations
