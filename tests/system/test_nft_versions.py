@@ -24,6 +24,9 @@ OLDEST, OLD, NEW = nftversions.SUITES
 BY_TYPE = Release("a445c34c")
 """The last release that declared its sets by `type`."""
 
+WITH_NAMES = Release("f4939e02")
+"""The last release whose tables did not load at boot."""
+
 FOREIGN = "".join(
     f"table {family} theirs {{ set s {{ type ipv4_addr; }}; }}\n" for family in ("ip", "inet", "netdev")
 )
@@ -218,6 +221,19 @@ def test_a_saved_firewall_loads_at_boot_with_the_tables_of_netqos(rig, own, host
     rig.node.run([*nftversions.nft(hosts), "-f", "-"], text=f"flush ruleset\n{saved}")
     start(daemon, own)
     assert len(elements(rig)) == len(classified)
+
+
+def test_a_saved_firewall_loads_with_an_upload_that_began_before_the_upgrade(rig, tmp_path):
+    daemon = VersionedDaemon(rig, configuration(rig))
+    start(daemon, OLD, env=WITH_NAMES.unpack(tmp_path))
+    with BulkFlows() as flows:
+        flows.open(rig.node, rig.wire, rig.wire.address)
+        flows.start()
+        wait_until(lambda: "expires" in nft(rig, OLD, "list set inet netqos meter4"))
+        assert daemon.stop() == 0
+        start(daemon, OLD)
+        saved = nft(rig, OLD, "list table inet netqos")
+    assert load_at_boot(rig, OLD, saved) == ""
 
 
 def test_the_documented_command_saves_only_the_other_tables(rig):

@@ -22,7 +22,7 @@ _FLOWS: Final = {version: f"{ip(version)} daddr . th sport . th dport" for versi
 SETS: Final = {
     f"{name}{version}": f"typeof {flow}; flags dynamic, timeout; timeout {timeout}; size 65536;"
     for version, flow in _FLOWS.items()
-    for name, timeout in (("meter", "2s"), ("bulk", "1s"))
+    for name, timeout in (("rate", "2s"), ("bulk", "1s"))
 }
 """The declaration of each set. Packets fill them, so they are never read."""
 
@@ -45,8 +45,8 @@ def chain_rules() -> Iterator[tuple[str, str]]:
     # Without a burst, nft 1.0.6 cannot load its own listing of the set's elements.
     limit = f"limit rate over {THIN_BYTES_PER_S} bytes/second burst 1 bytes"
     for version, flow in _FLOWS.items():
-        is_fast = f"update @meter{version} {{ {flow} {limit} }}"
-        yield f"meter{version}", f"{is_fast} update @bulk{version} {{ {flow} }} accept"
+        is_fast = f"update @rate{version} {{ {flow} {limit} }}"
+        yield f"rate{version}", f"{is_fast} update @bulk{version} {{ {flow} }} accept"
         yield f"bulk{version}", f"{flow} @bulk{version} accept"
     for prefix, minor in _LEAVES.items():
         yield (
