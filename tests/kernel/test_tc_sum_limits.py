@@ -130,6 +130,33 @@ async def test_a_flood_above_a_rules_maximum_leaves_the_rest_of_the_limit_to_the
         assert_rates(flows.received, {port: at_least(0.9 * (LIMIT_BPS - M))}, settle_s=2, window_s=1)
 
 
+@pytest.mark.serial
+@pytest.mark.parametrize("has_trickle", [False, True], ids=["alone", "beside a trickle"])
+async def test_a_flood_through_one_uplink_does_not_cut_off_a_pod_under_the_same_limit(node, has_trickle):
+    await apply(node, **LIMITS["shared"])
+    first, second = peers(node)
+    with flooding(node, "a", first), BulkFlows() as flows, BulkFlows() as trickle:
+        if has_trickle:
+            trickle.open(node.rig.pod("b"), node.rig.wire, second, port=PORT)
+            trickle.start_bursts(200, every_s=0.05)
+        port = flows.open(node.rig.pod("b"), node.rig.wire, first, streams=2)
+        flows.start()
+        assert_rates(flows.received, {port: at_least(0.4 * LIMIT_BPS)}, settle_s=3, window_s=1)
+
+
+@pytest.mark.serial
+async def test_a_pods_own_limit_keeps_its_flood_from_using_up_a_shared_limit_on_two_uplinks(node):
+    await apply(node, **LIMITS["shared"])
+    flooder, other = node.desired.pods
+    flooder = replace(flooder, limits_bps=PerDirection(tx=M, rx=None))
+    await node.apply_state(replace(node.desired, pods=(flooder, other)))
+    first, second = peers(node)
+    with flooding(node, "a", first), BulkFlows() as flows:
+        port = flows.open(node.rig.pod("b"), node.rig.wire, second, streams=2)
+        flows.start()
+        assert_rates(flows.received, {port: at_least(0.6 * LIMIT_BPS)}, settle_s=3, windows=1, window_s=4)
+
+
 async def test_policers_report_their_drops_follow_the_uplinks_and_leave_nothing(node):
     async def drops():
         counters = (await node.backend.counters())[states.pod_uid("ns/a")]

@@ -152,7 +152,8 @@ def _declarations() -> Iterator[tuple[str, str, str]]:
     yield LEARNED, "set", "typeof meta priority;"
     yield LEAVES, "map", "typeof meta priority : meta priority;"
     yield RULES_MAP, "map", "typeof meta priority : verdict;"
-    yield sum_limits.SET, "set", sum_limits.SET_DECLARATION
+    for name, declaration in sum_limits.SETS.items():
+        yield name, "set", declaration
     # Expired elements count towards the size until the kernel collects them.
     yield "alive", "set", f"typeof meta protocol; {_dynamic('100ms', 1024)}"
     for (_direction, version), addresses in ADDRESS_MAPS.items():

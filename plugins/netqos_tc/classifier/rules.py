@@ -148,6 +148,7 @@ def rules_spec(
             lines.append(line)
 
     add_dropping([] if packet_rate is None else [packet_rate])
+    add_dropping([] if policers is None else policers.watching_lines())
     for number, (rule, minor) in enumerate(items):
         maximum = Limit(minor, rule.maximum_bps) if minor and rule.maximum_bps else None
         for (_version, match), line in zip(

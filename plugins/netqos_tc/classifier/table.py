@@ -51,7 +51,7 @@ CRITICAL_OWNER: Final = "netqos:critical"
 NODE_SETS: Final = {"node4": "ip saddr", "node6": "ip6 saddr"}
 """The sets of the node's addresses, each with the field that is looked up in it."""
 
-METER_SETS: Final = {**thin_flows.SETS, sum_limits.SET: sum_limits.SET_DECLARATION}
+METER_SETS: Final = {**thin_flows.SETS, **sum_limits.SETS}
 """The declarations of the sets whose elements have a `limit`. Packets fill them, so they are never read."""
 
 _MANGLE: Final = -150

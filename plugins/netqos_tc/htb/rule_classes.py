@@ -337,7 +337,14 @@ def _policers(request: _Request, leaf: int) -> Policers:
         limits.append(Limit(leaf, pod.limits_bps.tx, pod.burst_bytes.tx or 0))
     if shared_bps := pod.shared_bps(Direction.TX):
         limits.append(Limit(request.shared_minor, shared_bps))
-    return Policers(tuple(limits), request.exits.match(pod))
+    rates_bps = [limit.rate_bps for limit in limits]
+    rates_bps += [rule.maximum_bps for rule in pod.rules.tx if rule.maximum_bps]
+    return Policers(
+        limits=tuple(limits),
+        leaving=request.exits.match(pod),
+        sender=request.shared_minor or leaf,
+        lowest_bps=min(rates_bps),
+    )
 
 
 def rates_within(rates: Sequence[int], limit_bps: int | None, *, min_bps: int) -> list[int]:
