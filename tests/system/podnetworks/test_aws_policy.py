@@ -13,6 +13,7 @@ from testbed.pod_networks.aws_policy import DENIED_PORT
 from testbed.pod_networks.catalog import outside
 from testbed.waiting import wait_until
 from tests.compat.release import Release
+from tests.system import window_node
 from tests.system.podnetworks.installation import installed, limited
 from tests.system.podnetworks.streams import Streams
 
@@ -115,3 +116,15 @@ def test_an_upgrade_of_the_policy_agent_takes_no_redirect_of_tc_for_its_own(
         policy_agent.upgrade("web")
 
         assert_policy_holds(rig)
+
+
+@window_node.on_both
+@window_node.on_both_hooks
+def test_receive_windows_are_lowered_also_after_an_upgrade_of_the_policy_agent(backend, hook):
+    with window_node.node(backend, hook) as (rig, daemon), aws_policy.running(rig) as policy_agent:
+        job = rig.pod("job")
+        for change in (policy_agent.attach, policy_agent.upgrade):
+            change("job")
+            window_node.expect_low_window(job, rig.wire, rig.wire.address)
+            assert not passes_denied_port(rig.wire, job)
+        daemon.check()
