@@ -57,9 +57,9 @@ _TCA_RATE64: Final = {"tbf": 4, "htb": 6}
 _U32_SEL_BYTES = 16  # struct tc_u32_sel, which its keys follow
 _U32_KEY_MASK: Final = struct.Struct("=I12x")
 _TCA_BPF_OPS = 5
-_RETURN_UNSPEC: Final = struct.pack(
-    "=HBBi", 0x06, 0, 0, -1
-)  # the classic BPF program that continues the hook
+_RETURN_UNSPEC: Final = struct.pack("=HBBi", 0x06, 0, 0, -1)
+"""The classic BPF program that continues the hook."""
+
 _TCA_BPF_NAME = 7
 _TCA_BPF_ID = 11
 _TCA_ACTIONS: Final = {

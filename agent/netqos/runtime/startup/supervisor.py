@@ -263,9 +263,8 @@ class Supervisor:
         capacity = self._parts.capacity
 
         async def leaves() -> Leaves:
-            reading = await self._counters.get_if_readable(
-                0
-            )  # local drops must not be older than the loss reports
+            # Local drops must not be older than the loss reports.
+            reading = await self._counters.get_if_readable(0)
             return reading.leaves if reading else {}
 
         await capacity.run(
