@@ -86,6 +86,8 @@ def kernel_objects(rig):
         commands += [["tc", kind, "show", "dev", device] for kind in ("class", "filter")]
         commands.append(["tc", "filter", "show", "dev", device, "egress"])
     text = "".join(rig.node.run(command).stdout for command in commands)
+    # A redirect with the handle 1 is created again with another, and so with the current program.
+    text = re.sub(r"(pref 65106 bpf .*) handle \S+(.*) id \d+(.*) tag \w+", r"\1\2\3", text)
     lines = re.sub(r" leaf \S+", "", text).splitlines()
     lines += map(describe_qdisc, json.loads(rig.node.run(["tc", "-json", "-raw", "qdisc", "show"]).stdout))
     table = rig.node.run(["nft", "--handle", "list", "table", "inet", "netqos"]).stdout
