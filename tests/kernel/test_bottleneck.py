@@ -68,8 +68,16 @@ def is_confirmed(daemon: Daemon, direction: Direction) -> bool:
     return path_of(daemon, direction).get("limit_bps") is not None
 
 
+def has_a_probe_helped(daemon: Daemon, direction: Direction) -> bool:
+    return any(
+        step["reason"] in {"eased-once", "gained"} for step in path_of(daemon, direction).get("steps", ())
+    )
+
+
 def wait_for_lowered_total(daemon: Daemon, direction: Direction) -> int:
     """Wait until the bottleneck is detected and the total is lowered. Return the lowered total."""
+    # A limit needs two probes that help, and each of them gets the same time.
+    assert eventually(lambda: has_a_probe_helped(daemon, direction), 15)
     assert eventually(lambda: path_of(daemon, direction).get("proposed_bps") is not None, 15)
     assert eventually(lambda: is_confirmed(daemon, direction), 60)
     limit_bps = total_bps(daemon, direction)
