@@ -192,9 +192,9 @@ def test_check_config_names_the_levels_without_a_shared_limit(keys, escapes):
 
 @pytest.mark.parametrize(
     ("levels", "project_default", "charged"),
-    [("[l1, l2]", None, Level.L2), ("[l1, l2]", "l1", Level.L1), ("[l2]", "l1", Level.L2)],
+    [("[l1, l2]", None, Level.L2), ("[l1, l2]", Level.L1, Level.L1), ("[l2]", Level.L1, Level.L2)],
 )
 def test_the_controller_charges_the_level_that_the_agent_uses(levels, project_default, charged):
     template = {"spec": {"containers": [{"resources": {"requests": {"cpu": "1"}}}]}}
     claim = claim_of(template, "ci", settings(f"match: [ci], defaultLevel: l2, levels: {levels}"))
-    assert claim.with_defaults(Defaults.model_validate({"level": project_default})).level is charged
+    assert claim.with_defaults(Defaults(level=project_default)).level is charged
