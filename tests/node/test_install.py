@@ -132,7 +132,7 @@ def site(node_programs, image_archive, renderer, tmp_path):
     "flags", [(), (f"--values={DAEMONSET}/quickstart.yaml",)], ids=["bare", "quickstart"]
 )
 def test_a_first_install_observes_with_safe_defaults_and_no_warning(site, flags):
-    site.node.node.run(["sysctl", "-w", "net.ipv4.conf.all.rp_filter=1"])
+    site.node.node.run(["sysctl", "-w", "net.ipv4.conf.all.rp_filter=2"])  # as on Debian and Ubuntu
     site.install(*flags)
     site.wait_for("observe", has_levels=True, levels=RECOMMENDED)
     assert site.answers(site.node.node, "/metrics")

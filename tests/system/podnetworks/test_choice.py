@@ -33,7 +33,6 @@ def daemon(rig):
 def doctor(rig, daemon):
     command = daemon.confined(netqosctl(daemon, ["doctor", "--json", "--config", str(daemon.paths.config)]))
     output = rig.node.run(command, check=False, timeout_s=DEADLINE_S).stdout
-    assert "rp_filter" not in output
     assert "hostLegacyRouting" not in output
     return {check["name"]: check for check in json.loads(output)["checks"]}
 

@@ -170,20 +170,6 @@ def test_direct_packets(passed: dict[str, int], verdict: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("everywhere", "fresh", "verdict"),
-    [("0", "1", "ok"), ("1", "0", "ok"), ("2", "2", "warn"), ("0", "0", "warn")],
-)
-def test_rp_filter(make_host: Callable[[Files], Host], everywhere: str, fresh: str, verdict: str) -> None:
-    conf = "/proc/sys/net/ipv4/conf"
-    files = {f"{conf}/all/rp_filter": everywhere, f"{conf}/default/rp_filter": fresh}
-    assert verdicts(network.rp_filter(make_host(files))) == [verdict]
-
-
-def test_an_unreadable_rp_filter_is_unknown(make_host: Callable[[Files], Host]) -> None:
-    assert verdicts(network.rp_filter(make_host({}))) == ["unknown"]
-
-
-@pytest.mark.parametrize(
     ("name", "text", "part"),
     [
         ("/etc/hosts", "", "no terway-qos"),

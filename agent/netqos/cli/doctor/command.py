@@ -59,7 +59,6 @@ def examine(call: Call, where: Host) -> list[Check]:
         ("receive windows", lambda: daemon.receive_windows(call.client)),
         ("qdiscs", network.qdiscs),
         ("neighbours", lambda: network.neighbours(links, sees_redirects=sees_redirects)),
-        ("rp_filter", lambda: network.rp_filter(where)),
         (
             "pod network",
             lambda: network.pod_network(links.pod_network, settings.backends, daemon.bypasses(call.client)),
@@ -70,10 +69,8 @@ def examine(call: Call, where: Host) -> list[Check]:
             lambda: network.others(where, uses_terway=TERWAY in (*names, *daemon.running(call.client))),
         ),
     ]
-    # The ebpf backend has no control loop and no HTB, and itself reports the pods that could forge an address.
-    skipped = {"scheduling", "qdiscs", "rp_filter"} if uses_ebpf else set()
-    if links.pod_network:  # it verifies source addresses itself, and strict rp_filter can cut its pods off
-        skipped.add("rp_filter")
+    # The ebpf backend has no control loop and no HTB.
+    skipped = {"scheduling", "qdiscs"} if uses_ebpf else set()
     for name, step in steps:
         checks += [] if name in skipped else _run_check(name, step)
     return checks

@@ -1,4 +1,4 @@
-"""Checks of this network namespace: uplinks, qdiscs, rp_filter and other traffic-control software."""
+"""Checks of this network namespace: uplinks, qdiscs and other traffic-control software."""
 
 from __future__ import annotations
 
@@ -130,17 +130,6 @@ def egress_filter(links: LinkReport) -> str:
 def _scan(uplinks: Sequence[int] = ()) -> ScanResult:
     with closing(CoexistenceScanner()) as scanner:
         return scanner.read(now_s=time.monotonic(), uplinks=uplinks)
-
-
-def rp_filter(host: Host) -> list[Check]:
-    """Check that strict reverse-path filtering rejects spoofed source addresses."""
-    modes = {name: host.read(f"/proc/sys/net/ipv4/conf/{name}/rp_filter") for name in ("all", "default")}
-    if None in modes.values():
-        return [unknown("rp_filter", "cannot read it from /proc/sys/net")]
-    if "1" in modes.values():
-        return [ok("rp_filter", "pods cannot spoof source addresses (strict, for new devices)")]
-    text = "a pod with raw sockets can spoof another pod's address and be classified as that pod"
-    return [warn("rp_filter", text, "sysctl net.ipv4.conf.all.rp_filter=1, where routing is symmetric")]
 
 
 def pod_network(name: str, backends: tuple[str, ...], bypasses: Sequence[Check] = ()) -> list[Check]:
