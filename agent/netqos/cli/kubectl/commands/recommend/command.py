@@ -88,7 +88,7 @@ def run(session: Session) -> int:
     if not usage:
         raise NotFound(
             f"Prometheus has no netqos_pod_owner_info for {f'namespace {namespace}' if namespace else 'any pod'}",
-            hint="check that it scrapes agents of version 0.2.0 or later"
+            hint="check that it scrapes the agents, whose /metrics needs metricsLocal: false"
             + (
                 ", and that their series have the labels of --prometheus-match"
                 if arguments.prometheus_match

@@ -23,7 +23,7 @@ ACK_SHARE = 0.06
 _WINDOWS_S = {"1d": 86_400, "12h": 43_200, "6h": 21_600, "2h": 7200, "1h": 3600, "30m": 1800, "10m": 600}
 _NO_BURSTS = (
     "an L0 or L1 limit is neither set nor lowered without enough one-second peaks, because means hide bursts; "
-    "agents export netqos_pod_peak_bits_per_second from version 0.3.0"
+    "check that Prometheus keeps netqos_pod_peak_bits_per_second"
 )
 _ONLY_ACKS = "this may be only the ACKs of the other direction, which a limit here would slow"
 _OTHER_CAUSES = {
