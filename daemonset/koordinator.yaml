@@ -5,6 +5,8 @@ config:
   node:
     # An observing node would shape nothing, whatever its NodeSLO says.
     mode: enforce
+    # Keep image pulls from slowing the pods, once the levels are on.
+    hostIngress: auto
   policy:
     # The levels stay off until the NodeSLO switches them on.
     enable: false

@@ -23,6 +23,7 @@ config:
       #   levels: [l2]
       # Only the system namespaces may use L0, unless an entry says levels: [l0, l1, l2].
       # The last two keys keep the rights that kube-system has without an entry.
+      # If you install netqos in another namespace, write its name here.
       - match: [kube-system, netqos-system]
         defaultLevel: l1
         minimum: true

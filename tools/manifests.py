@@ -37,7 +37,7 @@ _PLACEHOLDERS = Installation(
 )
 _HEAD = """{{- if (.Values.controller).enabled }}
 {{- $exempt := prepend (.Values.controller.exemptNamespaces | default list) .Release.Namespace | uniq }}
-{{- $kinds := dig "controller" "customKinds" list .Values.config }}
+{{- $kinds := ((.Values.config).controller).customKinds | default list }}
 {{- /* The CEL of netqos.cluster.model.match_conditions, for each selector of policy.batchPods. */}}
 {{- $matchChanged := "" }}
 {{- range (include "netqos.config" . | fromYaml).policy.batchPods }}

@@ -1,9 +1,12 @@
 """The settings that the agents get from the chart: without values, with quickstart.yaml, and beside Koordinator."""
 
+from dataclasses import replace
+
 import pytest
 import yaml
 
 from netqos.cluster.model.claims import claim_of
+from netqos.engine.pods.namespace_policy import permissions_in
 from netqos.model.mode import Mode
 from testbed.manifests import DAEMONSET, helm, settings_of
 
@@ -36,13 +39,22 @@ def test_without_values_nodes_observe_jobs_are_batch_and_other_pods_are_services
     "values",
     [
         values_in("quickstart.yaml"),
-        {"config": {"node": None, "policy": None}},
+        {"config": None, "controller": {"enabled": True}},
+        {"config": {"node": None, "policy": None, "kubernetes": None, "controller": None}},
         {"config": {"node": {"mode": None}, "policy": {"enable": None, "namespaces": None}}},
     ],
-    ids=["quickstart", "null sections", "null keys"],
+    ids=["quickstart", "null config", "null sections", "null keys"],
 )
 def test_these_values_give_the_defaults(renderer, values):
     assert settings_with(renderer, values) == settings_with(renderer, {})
+
+
+def test_the_default_rights_follow_the_releases_namespace_and_the_system_namespaces(renderer):
+    values = {"config": {"policy": {"systemNamespaces": ["infra"]}}}
+    settings = replace(settings_with(renderer, values, "qos"), own_namespace="qos")
+    namespaces = ("infra", "qos", "kube-system", "netqos-system")
+    assert [name for name in namespaces if permissions_in(settings, name).rule.minimum] == ["infra", "qos"]
+    assert {level(settings, name, {}, "BestEffort") for name in namespaces} == {"L1"}
 
 
 def test_false_and_an_empty_list_replace_a_default(renderer):

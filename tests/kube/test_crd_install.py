@@ -292,10 +292,10 @@ def apply_values(cluster, helm, text, chart=CHART):
     )
 
 
-def refused_block(cluster, helm, text):
+def refused_block(cluster, helm, text, missing="node.mode"):
     """Return the values that Helm prints when it refuses an upgrade, which must change nothing."""
     before = installed(cluster)
-    with pytest.raises(CommandFailed, match=r"name no config\.node\.mode") as refusal:
+    with pytest.raises(CommandFailed, match=re.escape(f"name no config.{missing}")) as refusal:
         apply_values(cluster, helm, text)
     assert installed(cluster) == before
     return re.search(r"^config:\n.*?\n\n", str(refusal.value), re.DOTALL | re.MULTILINE)[0]
@@ -320,6 +320,46 @@ def test_an_upgrade_that_would_stop_enforcing_is_refused_with_the_values_that_ke
     rights = [replace(rule, levels=frozenset(Level)) if Level.L1 in rule.levels else rule for rule in rights]
     apply_values(cluster, helm, refused_block(cluster, helm, values))
     assert behaviour(cluster) == (settings, rights, is_local)
+
+
+def test_the_mode_alone_is_refused_only_in_the_upgrade_that_changes_the_defaults(cluster, helm, tmp_path):
+    enforcing = "config: {node: {mode: enforce}}"
+    LATEST.unpack(tmp_path)
+    apply_values(cluster, helm, enforcing, tmp_path / "daemonset/chart")
+    before = behaviour(cluster)[0]
+    apply_values(cluster, helm, refused_block(cluster, helm, enforcing, "node.hostIngress"))
+    assert behaviour(cluster)[0] == before
+    apply_values(cluster, helm, enforcing)
+    assert installed(cluster)[0].policy.enabled
+
+
+@pytest.mark.parametrize("flag", ["--reuse-values", "--reset-then-reuse-values"])
+def test_an_upgrade_that_reuses_values_is_refused_too(cluster, helm, tmp_path, flag):
+    LATEST.unpack(tmp_path)
+    apply_values(cluster, helm, "config: {node: {bandwidth: 1G}}", tmp_path / "daemonset/chart")
+    upgrade = (helm, "upgrade", "netqos", CHART, *NETQOS, flag)
+    with pytest.raises(CommandFailed, match=r"name no config\.node\.mode"):
+        cluster.run(*upgrade)
+    with pytest.raises(CommandFailed, match=r"name no .*config\.policy\.enable"):
+        cluster.run(*upgrade, "--set=config.node.mode=enforce")
+    cluster.run(*upgrade, "--set=config.node.mode=observe")
+
+
+def test_an_enforcing_release_can_upgrade_to_the_values_for_koordinator(cluster, tmp_path):
+    LATEST.unpack(tmp_path)
+    apply_values(cluster, "helm4", "", tmp_path / "daemonset/chart")
+    apply_values(cluster, "helm4", (DAEMONSET / "koordinator.yaml").read_text())
+    assert installed(cluster)[0].mode is Mode.ENFORCE
+
+
+def test_the_agents_that_an_upgrade_has_not_replaced_yet_go_on_observing(cluster, tmp_path):
+    LATEST.unpack(tmp_path)
+    quickstart = (tmp_path / "daemonset/quickstart.yaml").read_text()
+    apply_values(cluster, "helm4", quickstart, tmp_path / "daemonset/chart")
+    (earlier,) = cluster.daemonsets()
+    apply_values(cluster, "helm4", "")
+    config = cluster.api.get(f"{CORE}/namespaces/netqos-system/configmaps/netqos")
+    assert settings_of([earlier | {"kind": "DaemonSet"}, config]).mode is Mode.OBSERVE
 
 
 def test_the_manual_and_the_changelog_give_the_block_that_helm_prints(cluster, tmp_path):

@@ -1,4 +1,4 @@
-{{- include "netqos.checkMode" . -}}
+{{- include "netqos.checkUpgrade" . -}}
 {{- include "netqos.checkLevels" . -}}
 {{- include "netqos.checkLoop" . -}}
 {{- include "netqos.checkEbpf" . -}}
@@ -11,4 +11,4 @@ metadata:
 data:
   netqos.yaml: {{ .Files.Get "netqos.yaml" | quote }}
   defaults.yaml: {{ include "netqos.defaults" . | quote }}
-  values.yaml: {{ include "netqos.ownConfig" . | quote }}
+  values.yaml: {{ include "netqos.ownFile" . | quote }}

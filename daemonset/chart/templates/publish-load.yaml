@@ -1,8 +1,8 @@
-{{- if dig "kubernetes" "publishLoad" false .Values.config }}
+{{- if ((.Values.config).kubernetes).publishLoad }}
 {{- if semverCompare "<1.30.0-0" .Capabilities.KubeVersion.Version }}
 {{- fail (printf "config.kubernetes.publishLoad needs Kubernetes 1.30 or later, not %s" .Capabilities.KubeVersion.Version) }}
 {{- end }}
-{{- $namespace := dig "kubernetes" "loadNamespace" "" .Values.config | default .Release.Namespace }}
+{{- $namespace := ((.Values.config).kubernetes).loadNamespace | default .Release.Namespace }}
 # RBAC cannot restrict an agent to its own Lease. The token of a pod names its node, and this policy compares the two.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

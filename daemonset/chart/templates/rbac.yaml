@@ -16,12 +16,12 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
-  {{- if dig "kubernetes" "publishStatus" false .Values.config }}
+  {{- if ((.Values.config).kubernetes).publishStatus }}
   - apiGroups: [""]
     resources: [nodes]
     verbs: [patch]
   {{- end }}
-  {{- if ne (toString (dig "kubernetes" "kubelet" false .Values.config)) "false" }}
+  {{- if ne (toString (((.Values.config).kubernetes).kubelet | default false)) "false" }}
   - apiGroups: [""]
     resources: [nodes/pods]
     verbs: [get]
