@@ -40,8 +40,11 @@ def test_invalid_variable_is_reported_and_prevents_startup() -> None:
             daemon.start(env={"NETQOS_METRICS_LISTEN": "[]:9470"})
 
 
-@pytest.mark.parametrize(("is_local", "remote_status"), [("true", 403), ("false", 200)])
-def test_local_metrics_answer_only_the_node_and_the_probes_answer_everyone(is_local, remote_status):
+@pytest.mark.parametrize(
+    ("is_local", "remote_status", "is_ipv6"),
+    [("true", 403, False), ("true", 403, True), ("false", 200, False)],
+)
+def test_local_metrics_answer_only_the_node_and_the_probes_answer_everyone(is_local, remote_status, is_ipv6):
     def status(client, address, path):
         with client.entered(), closing(HTTPConnection(address, 9469, timeout=DEADLINE_S)) as connection:
             connection.request("GET", path)
@@ -49,9 +52,9 @@ def test_local_metrics_answer_only_the_node_and_the_probes_answer_everyone(is_lo
 
     with Rig(pods=("web",)) as rig:
         rig.node.run(["ip", "link", "set", "lo", "up"])
-        address = rig.node.address
-        daemon = Daemon(rig, {"metrics": {"listen": f"{address}:9469"}})
-        daemon.start(env={"NETQOS_METRICS_LOCAL": is_local})
+        address = rig.node.address6 if is_ipv6 else rig.node.address
+        daemon = Daemon(rig, {"metrics": {"listen": "0.0.0.0:9469"}})
+        daemon.start(env={"NETQOS_METRICS_LISTEN": f"[{address}]:9469", "NETQOS_METRICS_LOCAL": is_local})
         wait_until(lambda: len(listening(rig)) == (2 if is_local == "true" else 1))
         assert status(rig.node, address, "/metrics") == 200
         for client in (rig.wire, rig.pod("web")):
