@@ -292,10 +292,10 @@ def apply_values(cluster, helm, text, chart=CHART):
     )
 
 
-def refused_block(cluster, helm, text, missing="node.mode"):
+def refused_block(cluster, helm, text):
     """Return the values that Helm prints when it refuses an upgrade, which must change nothing."""
     before = installed(cluster)
-    with pytest.raises(CommandFailed, match=re.escape(f"name no config.{missing}")) as refusal:
+    with pytest.raises(CommandFailed, match=r"name no config\.node\.mode") as refusal:
         apply_values(cluster, helm, text)
     assert installed(cluster) == before
     return re.search(r"^config:\n.*?\n\n", str(refusal.value), re.DOTALL | re.MULTILINE)[0]
@@ -322,17 +322,6 @@ def test_an_upgrade_that_would_stop_enforcing_is_refused_with_the_values_that_ke
     assert behaviour(cluster) == (settings, rights, is_local)
 
 
-def test_the_mode_alone_is_refused_only_in_the_upgrade_that_changes_the_defaults(cluster, helm, tmp_path):
-    enforcing = "config: {node: {mode: enforce}}"
-    LATEST.unpack(tmp_path)
-    apply_values(cluster, helm, enforcing, tmp_path / "daemonset/chart")
-    before = behaviour(cluster)[0]
-    apply_values(cluster, helm, refused_block(cluster, helm, enforcing, "node.hostIngress"))
-    assert behaviour(cluster)[0] == before
-    apply_values(cluster, helm, enforcing)
-    assert installed(cluster)[0].policy.enabled
-
-
 @pytest.mark.parametrize("flag", ["--reuse-values", "--reset-then-reuse-values"])
 def test_an_upgrade_that_reuses_values_is_refused_too(cluster, helm, tmp_path, flag):
     LATEST.unpack(tmp_path)
@@ -340,9 +329,7 @@ def test_an_upgrade_that_reuses_values_is_refused_too(cluster, helm, tmp_path, f
     upgrade = (helm, "upgrade", "netqos", CHART, *NETQOS, flag)
     with pytest.raises(CommandFailed, match=r"name no config\.node\.mode"):
         cluster.run(*upgrade)
-    with pytest.raises(CommandFailed, match=r"name no .*config\.policy\.enable"):
-        cluster.run(*upgrade, "--set=config.node.mode=enforce")
-    cluster.run(*upgrade, "--set=config.node.mode=observe")
+    cluster.run(*upgrade, "--set=config.node.mode=enforce")
 
 
 def test_an_enforcing_release_can_upgrade_to_the_values_for_koordinator(cluster, tmp_path):

@@ -56,49 +56,25 @@ And during an upgrade, the agents that have not been replaced yet would load the
 {{- toYaml $config -}}
 {{- end -}}
 
-{{- /*
-Fails if the installed release enforces, and the new values leave its behaviour to the chart's defaults.
-Without a cluster, `lookup` finds nothing.
-*/ -}}
-{{- define "netqos.checkUpgrade" -}}
-{{- $own := include "netqos.ownConfig" . | fromYaml -}}
-{{- $mode := ($own.node).mode | default "" | lower -}}
+{{- /* Fails if the installed release enforces and the new values name no mode. Without a cluster, `lookup` finds nothing. */ -}}
+{{- define "netqos.checkMode" -}}
+{{- if not ((include "netqos.ownConfig" . | fromYaml).node).mode -}}
 {{- with (lookup "v1" "ConfigMap" .Release.Namespace "netqos").data -}}
   {{- $installed := get . "values.yaml" | fromYaml -}}
   {{- $hasDefaults := hasKey . "defaults.yaml" -}}
-  {{- $unnamed := include "netqos.unnamedDefaults" $ -}}
-  {{- $problem := "" -}}
-  {{- $alternative := "" -}}
-  {{- if not $mode -}}
-    {{- $problem = "config.node.mode, so the nodes would stop shaping" -}}
-    {{- $alternative = "To stop enforcing, set config.node.mode: observe. If your file names a mode already, look for a second `config:` or `node:` in it. YAML keeps only the last." -}}
-  {{- else if and (eq $mode "enforce") $unnamed (not $hasDefaults) -}}
-    {{- $problem = printf "%s, so the chart's new defaults would apply on every node at once" $unnamed -}}
-    {{- $alternative = "To adopt a new default instead, copy its key from daemonset/quickstart.yaml. Only this upgrade needs these keys." -}}
-  {{- end -}}
-  {{- if and $problem (eq (($installed.node).mode | default "enforce" | lower) "enforce") -}}
+  {{- if eq (($installed.node).mode | default "enforce" | lower) "enforce" -}}
     {{- $block := dict "config" $installed | toYaml -}}
     {{- if not $hasDefaults }}{{ $block = include "netqos.valuesBeforeDefaults" (list $ $installed) }}{{ end -}}
     {{- $lines := list
-      (printf "the installed release enforces, but the new values name no %s. Nothing was changed." $problem)
-      "To keep the installed behaviour, merge this whole block into your values file."
-      "" $block "" $alternative
+      "the installed release enforces, but the new values name no config.node.mode, so the nodes would stop shaping. Nothing was changed."
+      "To keep the installed behaviour, merge this whole block into your values file. The mode alone would also apply the chart's other defaults, such as the levels, on every node at once."
+      "" $block ""
+      "To stop enforcing, set config.node.mode: observe. If your file names a mode already, look for a second `config:` or `node:` in it. YAML keeps only the last."
     -}}
     {{- fail (join "\n" $lines) -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}
-
-{{- /* The keys for which the user's `config` takes the chart's default, joined by "or". */ -}}
-{{- define "netqos.unnamedDefaults" -}}
-{{- $own := include "netqos.ownConfig" . | fromYaml -}}
-{{- $unnamed := list -}}
-{{- range $name, $defaults := include "netqos.defaults" . | fromYaml -}}
-  {{- range keys $defaults | sortAlpha -}}
-    {{- if not (hasKey (get $own $name | default dict) .) }}{{ $unnamed = append $unnamed (printf "config.%s.%s" $name .) }}{{ end -}}
-  {{- end -}}
-{{- end -}}
-{{- join " or " $unnamed -}}
 {{- end -}}
 
 {{- /* Takes the root and the `config` of a release up to 0.9.0, and spells out the defaults that this release had. */ -}}

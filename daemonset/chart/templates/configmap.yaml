@@ -1,4 +1,4 @@
-{{- include "netqos.checkUpgrade" . -}}
+{{- include "netqos.checkMode" . -}}
 {{- include "netqos.checkLevels" . -}}
 {{- include "netqos.checkLoop" . -}}
 {{- include "netqos.checkEbpf" . -}}
