@@ -32,5 +32,8 @@ def test_unexpected_exception_is_logged_before_the_daemon_stops(tmp_path: Path) 
     finally:
         namespace.remove()
     lines = [json.loads(line) for line in done.stderr.splitlines()]
-    assert (done.returncode, [record["event"] for record in lines]) == (1, ["started", "failed", "stopped"])
-    assert "ZeroDivisionError: injected by the test" in lines[1]["exception"]
+    assert (done.returncode, [record["event"] for record in lines]) == (
+        1,
+        ["started", "mode-chosen", "failed", "stopped"],
+    )
+    assert "ZeroDivisionError: injected by the test" in lines[2]["exception"]
