@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 from pathlib import Path
 
@@ -48,6 +49,11 @@ def install(packages: list[Package], prefix: Path) -> None:
 
 if __name__ == "__main__":
     try:
-        sys.exit(main(sys.argv[1:]))
+        status = main(sys.argv[1:])
     except Unavailable as problem:
-        sys.exit(str(problem))
+        print(problem, file=sys.stderr)
+        status = 1
+    # On a busy machine, a thread of py-rattler can still call into the interpreter after it has delivered its result.
+    # If the interpreter is shutting down by then, the process crashes. So leave without that shutdown.
+    sys.stdout.flush()
+    os._exit(status)
