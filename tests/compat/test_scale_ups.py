@@ -6,7 +6,7 @@ import pytest
 
 from testbed.cluster.objects import Objects
 from tests.cluster.expander.zones import Zones
-from tests.compat.release import BEFORE_RESERVED_PODS, each_of
+from tests.compat.release import BEFORE_RESERVED_PODS, LATEST, each_of
 from tests.compat.released_controller import EmptyPlane, UpgradedReplica, install_release
 
 pytestmark = pytest.mark.timeout(300)
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.timeout(300)
 RELEASED, CURRENT = 0, 1
 
 
-@each_of([BEFORE_RESERVED_PODS])
+@each_of([BEFORE_RESERVED_PODS, LATEST])
 def test_each_version_counts_the_others_reservations(released, apiserver_programs, tmp_path):
     env = released.unpack(tmp_path)
     flags = ["--expander-listen={expander}"]
@@ -27,13 +27,15 @@ def test_each_version_counts_the_others_reservations(released, apiserver_program
         new.run({})
         zones = Zones(Objects(plane), [old, new])
         first, second, other = (zones.pending(egress="500M") for _ in range(3))
+        zones.delete(*other)  # while it waits, it may take a reserved node, so no reservation would shrink
 
         for bound in ({"capacity": {"egress": "1G"}}, {"maxNodes": 3}):
             for writer, reader in ((RELEASED, CURRENT), (CURRENT, RELEASED)):
                 zone = zones.add(**bound)
                 assert zones.ask({zone: 2}, first + second, replica=writer) == [zone]
                 assert zones.ask({zone: 1}, other, replica=reader) == []
-                assert zones.ask({zone: 2}, first + second, replica=reader) == [zone]
+                # Neither version frees a node of the other's reservation, which may still boot.
+                assert zones.ask({zone: 2}, first + second, replica=reader) == []
                 assert zones.reserved(zone) == [2]
 
             # The release also counts both parts of a reservation that was divided.
