@@ -37,7 +37,7 @@ def zones(objects):
     zones.delete_waiting_pods()
     objects.domain(objects.unique("zone"), {"zone": "listed"}, maxNodes=4)
     yield zones
-    objects.api.delete(pods_path(zones.namespace))
+    objects.api.delete_collection(pods_path(zones.namespace))
 
 
 @contextlib.asynccontextmanager
@@ -68,6 +68,19 @@ async def test_the_watch_stands_in_for_a_list_that_fails(zones, proxy, tmp_path,
         proxy.answer(reply, path="/pods", watch=False)
         assert not await is_approved(context, 4, pods[:3])
         assert await is_approved(context, 3, pods[:3])
+
+
+async def test_a_deleted_pod_that_a_finalizer_holds_keeps_no_node(zones, plane, proxy, tmp_path):
+    path = pods_path(zones.namespace)
+    held = pod("held")
+    held["metadata"]["finalizers"] = ["example.com/held"]
+    plane.api.create(path, held)
+    plane.api.delete(f"{path}/held")
+    pods = zones.pending()
+    async with watching(plane, proxy, tmp_path) as context:
+        assert await is_approved(context, 4, pods)
+        assert await is_approved(context, 4, pods)
+    plane.api.patch(f"{path}/held", {"metadata": {"finalizers": None}})
 
 
 async def test_a_long_list_is_not_read_to_its_end(zones, plane, proxy, tmp_path):

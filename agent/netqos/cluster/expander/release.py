@@ -135,8 +135,9 @@ class Request:
 
 
 def _may_take_a_node(pod: Pod) -> bool:
-    """Leave out a pod with a scheduling gate, and the pod of a DaemonSet, which is tied to an existing node."""
-    return not pod.gates and (pod.owner is None or pod.owner.kind != "DaemonSet")
+    """Leave out a gated or terminating pod, and the pod of a DaemonSet, which is tied to an existing node."""
+    is_tied_to_a_node = pod.owner is not None and pod.owner.kind == "DaemonSet"
+    return not (pod.gates or pod.is_terminating or is_tied_to_a_node)
 
 
 def _asked_pods(options: Sequence[Option]) -> frozenset[bytes]:
