@@ -1,4 +1,4 @@
-"""The tc backend never leaves a queue that holds packets and does not send, whoever caused it."""
+"""The tc backend never leaves a queue that holds packets and does not send, whatever the cause."""
 
 import json
 import socket

@@ -1,6 +1,6 @@
 """Free the reserved nodes that the autoscaler does not expect, as when a spot group has no machines. No I/O.
 
-The autoscaler never reports a failed node. In each loop it packs all waiting pods anew, in any order, onto the nodes
+The autoscaler never reports a failed node. In each loop it repacks all waiting pods, in any order, onto the nodes
 that it still expects, and asks for the pods that are left over. So a pod that it asks for again may only have lost its
 place to another pod. But that pod fits on an empty node of its reservation, so none of the expected nodes is empty.
 Hence the rule: such a reservation expects at most one node for each waiting pod that is *not* in the request.

@@ -2,7 +2,7 @@
 
 It follows the autoscaler's source in these behaviours:
 
-- each loop packs all Pending pods anew, in no fixed order, onto the nodes that it expects, and asks for the rest
+- each loop repacks all Pending pods, in no fixed order, onto the nodes that it expects, and asks for the rest
   (`core/podlistprocessor/filter_out_schedulable.go`);
 - a group whose machines fail is backed off for 5 minutes, and its nodes are no longer expected (`clusterstate`);
 - a group at its maximum size is not offered, and an option never passes that size (`core/scaleup/orchestrator`);
