@@ -80,9 +80,8 @@ def run(session: Session) -> int:
         if node not in agents:
             raise kubectl.no_agent("there", daemon_set, node)
         known = kubectl.ask(agents[node], "pods")
-        rates = kubectl.ask(
-            agents[node], "top", "--count=2"
-        )  # the first frame can come from too short an interval
+        # The first frame can come from too short an interval.
+        rates = kubectl.ask(agents[node], "top", "--count=2")
         with expect_schema():
             return [
                 _row(pods[known_pod["uid"]], known_pod, rates)
