@@ -33,17 +33,17 @@ static __always_inline struct segment *begin(struct __sk_buff *skb)
 	return segment;
 }
 
-/* Fill in `download` apart from the connection, and return false if the device is not a batch pod's. */
+/* Fill in `download` apart from the connection, and return false if the device is not a receiver's. */
 static __always_inline bool find_pod(const struct segment *segment, struct download *download)
 {
-	download->settings = only_entry(&nq_settings);
+	download->pod = bpf_map_lookup_elem(&nq_pods, &segment->key.device);
+	if (!download->pod)
+		return false;
+	download->settings = bpf_map_lookup_elem(&nq_settings, &download->pod->group);
 	if (!download->settings)
 		return false;
-	download->level = only_entry(&nq_level);
-	if (!download->level)
-		return false;
-	download->pod = bpf_map_lookup_elem(&nq_pods, &segment->key.device);
-	return download->pod;
+	download->level = bpf_map_lookup_elem(&nq_level, &download->pod->group);
+	return download->level;
 }
 
 /* Check whether a packet of the pod, other than a SYN, ends its connection's entry. */

@@ -31,11 +31,14 @@ static __always_inline __s64 max(__s64 first, __s64 second)
 	return first > second ? first : second;
 }
 
-/* Written by the agent. Rates are bytes a millisecond. */
+/* The receivers of a group share a lease, a census and a due. `Group` in agent/netqos/model/windows.py names them. */
+#define GROUPS 4
+
+/* Written by the agent for each group. Rates are bytes a millisecond. */
 struct settings {
 	__u64 expires;    /* windows are lowered until then */
 	__u32 total_rate; /* the ingress total */
-	__u32 level_rate; /* what the other levels have lately left for L2 */
+	__u32 level_rate; /* what the backend would give the group's receivers together */
 	__u32 queue_time; /* the queue that all windows together may cause */
 };
 
@@ -50,7 +53,7 @@ struct tally {
 	__u32 period, bytes;
 };
 
-/* All of L2's pods together. */
+/* All of a group's receivers together. */
 struct level {
 	__u64 bytes;
 	struct census pods;
@@ -68,10 +71,10 @@ struct round {
 /* Whether a download is bounded, or why it is left alone. `Treatment` in agent/netqos/model/windows.py explains each. */
 enum treatment { BOUNDED, NO_SERVICE, NOT_TCP, UNKNOWN_SCALE, TABLE_FULL, DISTANT, OPTIONS, IGNORED, STALLED, TREATMENTS };
 
-/* A pod, by the ifindex of its host-side device. The agent writes `has_ingress_qdisc`, and reads the next two. */
+/* A pod, by the ifindex of its host-side device. The agent writes `has_ingress_qdisc` and `group`, and reads the next two. */
 struct pod {
 	struct bpf_spin_lock lock; /* for ending a round */
-	__u32 has_ingress_qdisc;
+	__u32 has_ingress_qdisc, group;
 	__u64 held_rounds; /* in which the pod took all that was due to it */
 	__u64 treated_bytes[TREATMENTS];
 	__s64 entries; /* added to nq_connections, less those that the programs have deleted */
@@ -186,8 +189,8 @@ struct segment {
 	} name SEC(".maps")
 
 MAP(nq_segment, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct segment, 1);
-MAP(nq_settings, BPF_MAP_TYPE_ARRAY, __u32, struct settings, 1);
-MAP(nq_level, BPF_MAP_TYPE_ARRAY, __u32, struct level, 1);
+MAP(nq_settings, BPF_MAP_TYPE_ARRAY, __u32, struct settings, GROUPS);
+MAP(nq_level, BPF_MAP_TYPE_ARRAY, __u32, struct level, GROUPS);
 MAP(nq_origins, BPF_MAP_TYPE_HASH, __u32, __u32, DEVICES);
 MAP(nq_pods, BPF_MAP_TYPE_HASH, __u32, struct pod, PODS);
 MAP(nq_devices, BPF_MAP_TYPE_HASH, __be32[4], __u32, ADDRESSES); /* each address's host-side device, for in_pod() */

@@ -8,6 +8,27 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from netqos.model.ids import PodUid
+from netqos.model.levels import Level
+
+
+class Group(enum.IntEnum):
+    """The receivers that share a lease and a due. The value is the key of `nq_settings` in bpf/windows/maps.h."""
+
+    L0 = 0
+    L1 = 1
+    L2 = 2
+    HOST = 3
+    """The host's unshaped traffic."""
+
+    @classmethod
+    def of(cls, level: Level) -> Group:
+        """Return the group of the receivers that the backend shapes in this level."""
+        return cls(level.value)
+
+    @property
+    def level(self) -> Level:
+        """The level in which the group's traffic counts."""
+        return Level.L0 if self is Group.HOST else Level(self.value)
 
 
 class Treatment(enum.Enum):

@@ -10,6 +10,7 @@ import pytest
 from netqos.host.evidence.origins import Origin
 from netqos.host.pod_programs import U32
 from netqos.linux.ebpf.syscall import Map
+from netqos.model.windows import Group
 from testbed.bpf.node import ifindex
 from testbed.bpf.programs import ACK, compiled
 from testbed.bpf.windows import RunnablePrograms
@@ -46,6 +47,7 @@ def test_a_raw_socket_with_the_protocol_number_of_tcp_is_not_taken_for_a_tcp_soc
     ):
         programs = RunnablePrograms(time.monotonic)
         try:
+            programs.set_groups({device: Group.L2})
             runner.run(programs.watch({device}, origins))
             assert programs.can_adopt
             connections = Map(programs.descriptors["nq_connections"])

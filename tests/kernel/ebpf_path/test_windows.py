@@ -12,7 +12,7 @@ import pytest
 from netqos.host.evidence.origins import Origin
 from netqos.host.windows import programs as window_programs
 from netqos.linux.ebpf.syscall import Map
-from netqos.model.windows import Treatment
+from netqos.model.windows import Group, Treatment
 from testbed.bpf.programs import ACK, LOOPBACK, MS, SYN, G, M
 from testbed.bpf.windows import (
     FIN,
@@ -44,10 +44,11 @@ def programs(rig, monkeypatch):
     rig.node.run(["tc", "qdisc", "add", "dev", "lo", "clsact"])
     with rig.node.entered(), asyncio.Runner() as runner:
         loaded = RunnablePrograms(time.monotonic)
+        loaded.set_groups({LOOPBACK: Group.L2})
         runner.run(loaded.watch({LOOPBACK}, {UPLINK_INDEX: Origin.UPLINK, POD_INDEX: Origin.POD}))
         assert not loaded.problems
         # At this total every window has its least size, and the pod has its due at any pace.
-        loaded.lower(total_bps=M, level_bps=0)
+        loaded.lower(total_bps=M, level_bps={Group.L2: 0})
         yield loaded
         runner.run(loaded.unload())
         loaded.close()
@@ -86,10 +87,22 @@ def test_a_window_falls_to_two_segments_and_no_further(programs, family, start):
     assert 2 * SEGMENT_BYTES <= window_bytes < 2 * SEGMENT_BYTES + 128
 
 
+@pytest.mark.parametrize("group", [Group.L0, Group.L1, Group.HOST])
+def test_a_receiver_follows_the_lease_of_its_group_and_keeps_its_connections(programs, group):
+    connection = Connection(programs).connect()
+    assert settled_field(connection) < SOCKETS_FIELD
+    programs.set_groups({LOOPBACK: group})
+    assert settled_field(connection) == SOCKETS_FIELD
+    programs.lower(total_bps=M, level_bps={group: 0})
+    assert settled_field(connection) < SOCKETS_FIELD
+    programs.set_groups({LOOPBACK: Group.L2})
+    assert settled_field(connection) == SOCKETS_FIELD
+
+
 @pytest.mark.kernel("virtual-time")
 @pytest.mark.parametrize(("wait_ms", "is_held"), [(0, False), (1, True)])
 def test_a_queue_as_short_as_early_drops_leave_it_ends_a_large_bounds_growth(programs, wait_ms, is_held):
-    programs.lower(total_bps=4 * G, level_bps=4 * G)
+    programs.lower(total_bps=4 * G, level_bps={Group.L2: 4 * G})
     connection = Connection(programs).connect()
 
     def receive_below_the_total(wait_ns):
@@ -116,7 +129,7 @@ def test_the_edge_never_moves_back_or_passes_the_sockets_also_when_sequence_numb
         if step % 100 == 99:
             programs.release()
         else:
-            programs.lower(total_bps=random.choice([M, M, M, 100 * M]), level_bps=0)
+            programs.lower(total_bps=random.choice([M, M, M, 100 * M]), level_bps={Group.L2: 0})
         connection.receive(min(random.randrange(3000), edge - connection.received) & ~1)
         sockets_bytes = max(sockets_edge - connection.received, random.randrange(65000))
         sockets_field = -(-sockets_bytes >> scale)
@@ -311,7 +324,7 @@ def test_a_closed_window_and_its_reopening_pass(programs):
 def test_a_duplicate_ack_keeps_its_window_although_the_bound_has_grown(programs):
     connection = Connection(programs).connect()
     field = settled_field(connection)
-    programs.lower(total_bps=1000 * M, level_bps=0)
+    programs.lower(total_bps=1000 * M, level_bps={Group.L2: 0})
     assert connection.send() == field
     connection.receive()
     assert connection.send() > field

@@ -23,7 +23,7 @@ from netqos.host.pod_programs import U32, PodPrograms
 from netqos.linux.ebpf import libbpf
 from netqos.linux.ebpf.syscall import Descriptor
 from netqos.linux.traffic_control import tc
-from netqos.model.windows import COUNTED, Treatment
+from netqos.model.windows import COUNTED, Group, Treatment
 
 LEASE_S: Final = 4.0
 
@@ -43,8 +43,9 @@ _MAX_QUEUE_S: Final = 0.002
 _SETTINGS: Final = struct.Struct("=QIII")
 _CONNECTION: Final = struct.Struct("=4xIQ")
 _ESTABLISHED: Final = 3  # enum stage
-_POD: Final = struct.Struct(f"=8xQ{len(COUNTED)}Q")
-_NEW_POD: Final = struct.Struct("=4xI")
+_POD: Final = struct.Struct(f"=16xQ{len(COUNTED)}Q")
+_NEW_POD: Final = struct.Struct("=4xII")
+_GROUP_OFFSET: Final = 8
 _ADDRESS_BYTES: Final = 16
 _U64: Final = struct.Struct("=Q")
 _US_PER_S: Final = 1_000_000
@@ -84,6 +85,7 @@ class WindowPrograms(PodPrograms):
         self.can_adopt = False
         """Whether the loaded programs can read the sockets of running connections."""
         self._inner_hooks: Mapping[int, InnerHook] = {}
+        self._groups: Mapping[int, Group] = {}
         self._quota = MAX_POD_CONNECTIONS
         self._expired = Counter[int]()
         """The entries of each device that `expire` has deleted. The programs still count them."""
@@ -104,21 +106,39 @@ class WindowPrograms(PodPrograms):
                 self._write_quota(index)
         await super().watch(devices, origins)
 
-    def lower(self, *, total_bps: int, level_bps: int) -> None:
-        """Lower windows for the next `LEASE_S`. `level_bps` is the part of the ingress total that L2 can get."""
+    def set_groups(self, groups: Mapping[int, Group]) -> None:
+        """Put the receivers into these groups, by their keys in `nq_pods`. Call it before a receiver is added.
+
+        A receiver that changes its group keeps its connections. Its counters miss the packets that arrive meanwhile.
+        """
+        for key, group in groups.items() - self._groups.items():
+            if self._objects and (value := self._map("nq_pods").get(U32.pack(key))):
+                pod = bytearray(value)
+                U32.pack_into(pod, _GROUP_OFFSET, group)
+                self._map("nq_pods").set(U32.pack(key), bytes(pod))
+        self._groups = dict(groups)
+
+    def lower(self, *, total_bps: int, level_bps: Mapping[Group, int]) -> None:
+        """Lower the windows of exactly these groups for the next `LEASE_S`.
+
+        `level_bps` is the part of the ingress total that each group's receivers can get together.
+        """
         queue_s = min(max(8 * _QUEUE_BYTES / total_bps, _MIN_QUEUE_S), _MAX_QUEUE_S)
         self._write_settings(
-            _SETTINGS.pack(
-                round((time.monotonic() + LEASE_S) * _US_PER_S),
-                total_bps // _BPS_PER_BYTE_PER_MS,
-                level_bps // _BPS_PER_BYTE_PER_MS,
-                round(queue_s * _US_PER_S),
-            )
+            {
+                group: _SETTINGS.pack(
+                    round((time.monotonic() + LEASE_S) * _US_PER_S),
+                    total_bps // _BPS_PER_BYTE_PER_MS,
+                    rate_bps // _BPS_PER_BYTE_PER_MS,
+                    round(queue_s * _US_PER_S),
+                )
+                for group, rate_bps in level_bps.items()
+            }
         )
 
     def release(self) -> None:
         """Let the sockets' own windows pass."""
-        self._write_settings(b"")
+        self._write_settings({})
 
     def read(self, index: int) -> PodState:
         """Read the state of an attached device."""
@@ -158,7 +178,8 @@ class WindowPrograms(PodPrograms):
             key = ipaddress.ip_address(address).packed.rjust(_ADDRESS_BYTES, b"\0")
             self._map("nq_devices").set(key, U32.pack(index))
         self._write_quota(index)
-        self._map("nq_pods").set(U32.pack(index), _NEW_POD.pack(index in self._beside_ingress_qdisc))
+        pod = _NEW_POD.pack(index in self._beside_ingress_qdisc, self._groups[index])
+        self._map("nq_pods").set(U32.pack(index), pod)
 
     def _delete_entries(self, devices: AbstractSet[int]) -> None:
         for index in devices:
@@ -177,9 +198,9 @@ class WindowPrograms(PodPrograms):
     def _write_quota(self, index: int) -> None:
         self._map("nq_max_entries").set(U32.pack(index), _U64.pack(self._quota + self._expired[index]))
 
-    def _write_settings(self, settings: bytes) -> None:
-        if self._objects:
-            self._map("nq_settings").set(U32.pack(0), settings)
+    def _write_settings(self, settings: Mapping[Group, bytes]) -> None:
+        for group in Group if self._objects else ():
+            self._map("nq_settings").set(U32.pack(group), settings.get(group, b""))
 
 
 def _device_of(entry: bytes) -> int:

@@ -18,7 +18,7 @@ from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level
 from netqos.model.traffic import counter_increase
-from netqos.model.windows import State, Treatment, WindowReport
+from netqos.model.windows import Group, State, Treatment, WindowReport
 from netqos.runtime.monitors.attaching import watch_and_log
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.headroom import HeadroomMonitor
@@ -132,7 +132,7 @@ class WindowMonitor(Monitor):
             return False
         uses = self._usage.history.latest.uses.rx
         level_bps = windows.left_for(pods, uses, total_bps=ingress.total_bps, band=ingress.levels.l2)
-        self._programs.lower(total_bps=ingress.total_bps, level_bps=level_bps)
+        self._programs.lower(total_bps=ingress.total_bps, level_bps={Group.L2: level_bps})
         return True
 
     async def _follow(self, sources: Sources, desired: DesiredState, pods: frozenset[PodUid]) -> None:
@@ -161,6 +161,7 @@ class WindowMonitor(Monitor):
         if reading is None:
             return
         self._devices = {index: uid for uid in pods for index in reading.devices.get(uid, ())}
+        programs.set_groups(dict.fromkeys(self._devices, Group.L2))
         await programs.set_inner_hooks(
             {
                 index: InnerHook(inner_devices[index], addresses[uid])
