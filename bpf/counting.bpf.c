@@ -60,7 +60,7 @@ static __always_inline bool parse(struct __sk_buff *skb, struct scratch *scratch
 
 	if (bpf_skb_load_bytes(skb, 0, &scratch->mac, 1) || scratch->mac & 1)
 		return false;
-	protocol = parse_ip(skb, &scratch->ip, flow->source, flow->destination, &offset);
+	protocol = parse_ip(skb, ETH_HLEN, &scratch->ip, flow->source, flow->destination, &offset);
 	if (protocol != IPPROTO_TCP && protocol != IPPROTO_UDP)
 		return false;
 	return !bpf_skb_load_bytes(skb, offset, flow->ports, sizeof(flow->ports));

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* Read a packet on a pod's host-side device, for counting.bpf.c and windows.bpf.c.
+/* Read a packet on a pod's host-side device or an uplink, for counting.bpf.c and windows.bpf.c.
  *
  * Those objects load without CAP_PERFMON, and the verifier of Linux 6.1 then refuses a narrow write to a stack slot after
  * a wide one. So this parser, unlike that of headers.h, keeps its buffers in the caller's per-CPU map.
@@ -32,28 +32,28 @@ struct ip_buffers {
 /* Copy the addresses, each into four zeroed words, and set `offset` to the transport header. Return the transport
  * protocol, or 0 for a packet without such a header.
  */
-static __always_inline __u8 parse_ip(struct __sk_buff *skb, struct ip_buffers *buffers, __be32 *source,
-				     __be32 *destination, __u32 *offset)
+static __always_inline __u8 parse_ip(struct __sk_buff *skb, __u32 network_offset, struct ip_buffers *buffers,
+				     __be32 *source, __be32 *destination, __u32 *offset)
 {
 	struct ipv6_opt_hdr *extension = &buffers->hop_by_hop;
 	struct ipv6hdr *ipv6 = &buffers->ipv6;
 	struct iphdr *ipv4 = &buffers->ipv4;
 
 	if (skb->protocol == bpf_htons(ETH_P_IP)) {
-		if (bpf_skb_load_bytes(skb, ETH_HLEN, ipv4, sizeof(*ipv4)))
+		if (bpf_skb_load_bytes(skb, network_offset, ipv4, sizeof(*ipv4)))
 			return 0;
 		if (ipv4->frag_off & bpf_htons(IPV4_FRAGMENT_OFFSET))
 			return 0;
 		source[3] = ipv4->saddr;
 		destination[3] = ipv4->daddr;
-		*offset = ETH_HLEN + ipv4->ihl * 4;
+		*offset = network_offset + ipv4->ihl * 4;
 		return ipv4->protocol;
 	}
-	if (skb->protocol != bpf_htons(ETH_P_IPV6) || bpf_skb_load_bytes(skb, ETH_HLEN, ipv6, sizeof(*ipv6)))
+	if (skb->protocol != bpf_htons(ETH_P_IPV6) || bpf_skb_load_bytes(skb, network_offset, ipv6, sizeof(*ipv6)))
 		return 0;
 	__builtin_memcpy(source, &ipv6->saddr, sizeof(ipv6->saddr));
 	__builtin_memcpy(destination, &ipv6->daddr, sizeof(ipv6->daddr));
-	*offset = ETH_HLEN + sizeof(*ipv6);
+	*offset = network_offset + sizeof(*ipv6);
 	if (ipv6->nexthdr != IPPROTO_HOPOPTS)
 		return ipv6->nexthdr;
 

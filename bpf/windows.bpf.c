@@ -5,7 +5,8 @@
  * can fill the queue before the line. The backend still decides every rate; windows/bound.h makes sure of that.
  *
  * The programs run on a pod's host-side device, where NAT, Services and tunnels make no difference, and inside the pod
- * where a CNI skips that device. They run beside either backend, and need CAP_PERFMON only to adopt connections.
+ * where a CNI skips that device. Those for the host's own connections run on the uplinks (windows/host.h). All run beside
+ * either backend, and need CAP_PERFMON only to adopt connections.
  */
 
 #include <linux/pkt_cls.h>
@@ -13,6 +14,7 @@
 #include "handover.h"
 #include "windows/adoption.h"
 #include "windows/handshake.h"
+#include "windows/host.h"
 #include "windows/offer.h"
 #include "windows/waits.h"
 
@@ -79,13 +81,14 @@ static __always_inline void follow_ack(struct __sk_buff *skb, struct segment *se
 	write_window(skb, segment, bpf_htons(offer(download, segment)));
 }
 
+/* Follow a TCP packet that a receiver sends. */
 static __always_inline void from_pod(struct __sk_buff *skb, struct segment *segment)
 {
 	const struct tcphdr *tcp = &segment->tcp;
 	struct connection *connection;
 	struct download download;
 
-	if (!parse(skb, segment, FROM_POD) || !find_pod(segment, &download))
+	if (!find_pod(segment, &download))
 		return;
 	connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
 	if (tcp->syn) {
@@ -227,7 +230,7 @@ static __always_inline bool is_arrival(struct __sk_buff *skb, struct segment *se
 
 static __always_inline void to_pod(struct __sk_buff *skb, struct segment *segment)
 {
-	bool is_tcp = parse(skb, segment, TO_POD);
+	bool is_tcp = parse(skb, ETH_HLEN, segment, TO_POD);
 
 	take_over(skb, &segment->wire_bytes, &segment->wait);
 	if (is_arrival(skb, segment))
@@ -239,7 +242,7 @@ static __always_inline void to_pod(struct __sk_buff *skb, struct segment *segmen
 /* An ifindex inside a pod means nothing in the node's namespace, so the packet's address names its pod. */
 static __always_inline void in_pod(struct __sk_buff *skb, struct segment *segment)
 {
-	bool is_tcp = parse(skb, segment, TO_POD);
+	bool is_tcp = parse(skb, ETH_HLEN, segment, TO_POD);
 	const __u32 *device = bpf_map_lookup_elem(&nq_devices, segment->key.pod_address);
 
 	if (!device)
@@ -249,12 +252,41 @@ static __always_inline void in_pod(struct __sk_buff *skb, struct segment *segmen
 		from_uplink(skb, segment, is_tcp);
 }
 
+/* Follow a TCP packet on an uplink's ingress, if it belongs to a connection of the host. */
+static __always_inline void to_host(struct __sk_buff *skb, struct segment *segment)
+{
+	struct host_start *start = find_start(segment);
+	struct connection *connection;
+
+	if (!start)
+		return;
+	segment->now = bpf_ktime_get_ns() / 1000;
+	if (segment->tcp.syn)
+		read_options(skb, segment);
+	connection = connection_in(start);
+	if (connection->stage != ESTABLISHED || ahead(end_of(segment), connection->received_end) > 0)
+		connection->received_end = end_of(segment);
+	/* This also ends an entry whose addresses and ports NAT has since given to a pod. */
+	if (!follow_peer(segment, connection)) {
+		delete_start(segment, start);
+		return;
+	}
+	segment->key.device = start->receiver;
+	if (segment->key.device == NO_RECEIVER) {
+		meter(segment, start);
+		return;
+	}
+	segment->wire_bytes = bytes_on_wire(skb, segment);
+	segment->wait = 0;
+	from_uplink(skb, segment, true);
+}
+
 /* Ingress of a pod's host-side device, before any program that redirects. */
 SEC("tc") int netqos_window_tx(struct __sk_buff *skb)
 {
 	struct segment *segment = begin(skb);
 
-	if (segment)
+	if (segment && parse(skb, ETH_HLEN, segment, FROM_POD))
 		from_pod(skb, segment);
 	return TC_ACT_UNSPEC;
 }
@@ -276,6 +308,29 @@ SEC("tc") int netqos_window_in(struct __sk_buff *skb)
 
 	if (segment)
 		in_pod(skb, segment);
+	return TC_ACT_UNSPEC;
+}
+
+/* Egress of an uplink or a tunnel. A packet that the node forwards has come in through a device. */
+SEC("tc") int netqos_host_tx(struct __sk_buff *skb)
+{
+	struct segment *segment;
+
+	if (skb->ingress_ifindex)
+		return TC_ACT_UNSPEC;
+	segment = only_entry(&nq_segment);
+	if (segment && parse_on_uplink(skb, segment, FROM_POD) && follow_hosts_packet(skb, segment))
+		from_pod(skb, segment);
+	return TC_ACT_UNSPEC;
+}
+
+/* Ingress of an uplink or a tunnel, which comes before the hook on which the tc backend redirects. */
+SEC("tc") int netqos_host_rx(struct __sk_buff *skb)
+{
+	struct segment *segment = only_entry(&nq_segment);
+
+	if (segment && parse_on_uplink(skb, segment, TO_POD))
+		to_host(skb, segment);
 	return TC_ACT_UNSPEC;
 }
 

@@ -23,15 +23,9 @@ static __always_inline void agree_on(const struct options *options, struct conne
 		connection->exclusion = OPTIONS;
 }
 
-/* Follow the pod's SYN or SYN-ACK, whose options have been read. An entry that exists has only the peer's SYN. */
-static __always_inline void follow_own_syn(struct segment *segment, struct pod *pod)
+/* Note what the pod's SYN or SYN-ACK says. Its options have been read. */
+static __always_inline void begin_handshake(const struct segment *segment, struct connection *connection)
 {
-	struct connection *connection;
-
-	remember(segment, pod, POD_OPENED);
-	connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
-	if (!connection)
-		return;
 	connection->stage = POD_OPENED;
 	connection->seen = segment->now;
 	connection->first_sequence = bpf_ntohl(segment->tcp.seq) + 1;
@@ -41,6 +35,17 @@ static __always_inline void follow_own_syn(struct segment *segment, struct pod *
 	connection->max_segment_bytes = segment->options.segment_bytes;
 	connection->is_accepted = segment->tcp.ack;
 	agree_on(&segment->options, connection);
+}
+
+/* Follow the pod's SYN or SYN-ACK, whose options have been read. An entry that exists has only the peer's SYN. */
+static __always_inline void follow_own_syn(struct segment *segment, struct pod *pod)
+{
+	struct connection *connection;
+
+	remember(segment, pod, POD_OPENED);
+	connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
+	if (connection)
+		begin_handshake(segment, connection);
 }
 
 /* Follow the SYN with which a peer opens a connection. Its options have been read. */

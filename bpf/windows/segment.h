@@ -20,13 +20,14 @@ static __always_inline __s32 ahead(__u32 sequence, __u32 other)
 }
 
 /* Fill in the segment's key, TCP header and offsets. Return false for any other packet. */
-static __always_inline bool parse(struct __sk_buff *skb, struct segment *segment, enum direction direction)
+static __always_inline bool parse(struct __sk_buff *skb, __u32 network_offset, struct segment *segment,
+				  enum direction direction)
 {
 	struct connection_key *key = &segment->key;
 	__be32 *source = direction == FROM_POD ? key->pod_address : key->peer_address;
 	__be32 *destination = direction == FROM_POD ? key->peer_address : key->pod_address;
 	__u32 offset = 0;
-	__u8 protocol = parse_ip(skb, &segment->ip, source, destination, &offset);
+	__u8 protocol = parse_ip(skb, network_offset, &segment->ip, source, destination, &offset);
 
 	if (protocol != IPPROTO_TCP || bpf_skb_load_bytes(skb, offset, &segment->tcp, sizeof(segment->tcp)))
 		return false;

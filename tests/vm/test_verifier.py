@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from netqos.host.windows.programs import WindowPrograms
+from netqos.host.windows.uplinks import NodeWindowPrograms
 from netqos_ebpf.kernel.values import Program
 from testbed.vm import kernels, qemu
 
@@ -31,7 +32,8 @@ def test_no_program_exceeds_the_budget(version, capfd):
     output = capfd.readouterr().out
     assert exit_code == 0, output
     counts = [line.split() for line in output.splitlines()]
-    window_programs = [program.name for program in (*WindowPrograms.PROGRAMS, WindowPrograms.INNER_PROGRAM)]
+    on_pods = (*WindowPrograms.PROGRAMS, WindowPrograms.INNER_PROGRAM)
+    window_programs = [program.name for program in (*on_pods, *NodeWindowPrograms.UPLINK_PROGRAMS)]
     assert sorted(name for name, _ in counts) == sorted(
         [program.value for program in Program] + 2 * window_programs
     )

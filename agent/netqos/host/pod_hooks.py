@@ -1,9 +1,10 @@
-"""Attach one BPF program that belongs to no backend to a hook of a pod's device.
+"""Attach one BPF program that belongs to no backend to a hook of a pod's device or of an uplink.
 
 The program must run before a CNI's, which may redirect the packet or end the hook. It is attached in one of two ways:
 
 - By a tcx link (Linux 6.6). The link is not pinned, so it ends with the process.
-- As a filter on a clsact qdisc that exists anyway: a new qdisc would keep a CNI from adding its `ingress` qdisc.
+- As a filter on a clsact qdisc. On a pod's device, that must exist anyway: a new qdisc would keep a CNI from adding
+  its `ingress` qdisc. An uplink gets one, which goes with the last filter.
   A filter outlives a killed daemon, so the next start or `netqosctl cleanup` removes it. One inside a pod
   changes no packet, and stays until it is replaced, or goes with the backend's qdisc or with the pod.
 """
@@ -20,10 +21,16 @@ from typing import Final, NamedTuple, TypeVar
 from netqos.linux import bpf, namespaces, netlink
 from netqos.linux.ebpf import tcx
 from netqos.linux.ebpf.syscall import Descriptor, open_programs
-from netqos.linux.netlink import NetlinkSocket, Request
+from netqos.linux.netlink import NetlinkSocket
 from netqos.linux.reader import READ_ERRORS
 from netqos.linux.traffic_control import tc
-from netqos.linux.traffic_control.clsact import Clsact, deletion_request, direct_action, filter_request
+from netqos.linux.traffic_control.clsact import (
+    Clsact,
+    deletion_request,
+    direct_action,
+    earliest_preference,
+    filter_request,
+)
 
 _T = TypeVar("_T")
 
@@ -34,12 +41,14 @@ _LATE_PREFERENCE: Final = 65105
 class Program(NamedTuple):
     """A program's name, and its hook: what leaves the host-side device by `egress` is what the pod receives.
 
-    The program runs first, or with `follows_backend` directly after the ebpf backend's program.
+    The program runs first, or with `follows_backend` directly after the ebpf backend's program. With
+    `adds_clsact`, a device that needs that qdisc gets one.
     """
 
     name: str
     hook: str
     follows_backend: bool = False
+    adds_clsact: bool = False
 
 
 class Device(NamedTuple):
@@ -54,6 +63,7 @@ class Place(NamedTuple):
 
     hook: str
     preference: int
+    handle: int
 
 
 class Position(NamedTuple):
@@ -114,18 +124,19 @@ async def _add_filter(
     hook = attachment.program.hook
     backends_filter = next((entry for entry in filters if entry.program_id in backends), None)
     has_cni_program = any(entry.program_id and not entry.program.startswith("netqos_") for entry in filters)
-    if attachment.program.follows_backend and not has_cni_program:
-        attachment.place = Place(hook, _LATE_PREFERENCE)
+    handle = attachment.filter_handle
+    if attachment.program.adds_clsact:
+        clsact = Clsact(route)
+        handle |= tc.MANAGED_CLSACT_FLAG if await clsact.ensure_qdisc(ifindex, hook) else 0
+        preference = earliest_preference(await clsact.filters(ifindex, hook))
+    elif attachment.program.follows_backend and not has_cni_program:
+        preference = _LATE_PREFERENCE
     else:
-        attachment.place = Place(hook, backends_filter.preference if backends_filter else 1)
+        preference = backends_filter.preference if backends_filter else 1
+    attachment.place = Place(hook, preference, handle)
     options = direct_action(attachment.loaded.fd, tc.COUNTING_NAME)
     request = filter_request(
-        ifindex,
-        hook,
-        options,
-        flags=netlink.CREATE,
-        handle=attachment.filter_handle,
-        preference=attachment.place.preference,
+        ifindex, hook, options, flags=netlink.CREATE, handle=handle, preference=preference
     )
     (failure,) = await route.write([request])
     if failure is not None:
@@ -169,26 +180,27 @@ async def detach(route: NetlinkSocket, attachment: Attachment) -> None:
     if attachment.link is not None:
         await asyncio.to_thread(attachment.link.close)
     if attachment.place is not None:
-        request = _deletion(attachment.device.ifindex, attachment.filter_handle, attachment.place)
+        places = [attachment.place]
         with contextlib.suppress(namespaces.CannotEnter):
-            await _run(route, attachment.device, lambda socket: socket.write([request]))
+            await _run(
+                route, attachment.device, lambda socket: _delete(socket, attachment.device.ifindex, places)
+            )
 
 
 async def find_filters(route: NetlinkSocket, ifindex: int, handle: int) -> list[Place]:
     """Return the places of a device's filters with this handle, also if another release has added them."""
     return [
-        Place(hook, entry.preference)
+        Place(hook, entry.preference, entry.handle)
         for hook in tc.HOOKS
         for entry in await Clsact(route).dump_filters(ifindex, hook)
-        if entry.program == tc.COUNTING_NAME and entry.handle == handle
+        if entry.program == tc.COUNTING_NAME and entry.handle & ~tc.MANAGED_CLSACT_FLAG == handle
     ]
 
 
 async def remove_filters(route: NetlinkSocket, ifindex: int, handle: int) -> None:
     """Delete a device's filters with this handle. Failures are ignored, because the device may have gone."""
     with contextlib.suppress(*READ_ERRORS):
-        places = await find_filters(route, ifindex, handle)
-        await route.write([_deletion(ifindex, handle, place) for place in places])
+        await _delete(route, ifindex, await find_filters(route, ifindex, handle))
 
 
 async def _run(route: NetlinkSocket, device: Device, action: Callable[[NetlinkSocket], Awaitable[_T]]) -> _T:
@@ -198,5 +210,14 @@ async def _run(route: NetlinkSocket, device: Device, action: Callable[[NetlinkSo
     return await asyncio.to_thread(namespaces.run_in, device.netns, action)
 
 
-def _deletion(ifindex: int, handle: int, place: Place) -> Request:
-    return deletion_request(ifindex, place.hook, handle=handle, preference=place.preference)
+async def _delete(route: NetlinkSocket, ifindex: int, places: list[Place]) -> None:
+    """Delete the filters, and the qdisc if netqos has added it and no other filter uses it."""
+    await route.write(
+        [
+            deletion_request(ifindex, place.hook, handle=place.handle, preference=place.preference)
+            for place in places
+        ]
+    )
+    if any(place.handle & tc.MANAGED_CLSACT_FLAG for place in places):
+        with contextlib.suppress(OSError):  # the qdisc or its device has gone
+            await Clsact(route).delete_unused_qdisc(ifindex)

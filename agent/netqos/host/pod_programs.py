@@ -1,4 +1,4 @@
-"""Keep BPF programs that belong to no backend on some of the pods' devices.
+"""Keep BPF programs that belong to no backend on some of the pods' devices, and on uplinks.
 
 Such programs count packets or lower windows, and never drop or redirect. `pod_hooks` attaches a single one.
 
@@ -195,8 +195,10 @@ class PodPrograms(ABC):
         deadline_s = self._monotonic() + BUDGET_S
         spare_files = open_files.unused() - RESERVED_FILES
         for index in devices:
-            has_hooks = self._has_tcx or qdiscs.get(index) == "clsact"
-            link_count = len(self._hooks(index)) if self._has_tcx else 0  # a filter keeps no file open
+            programs = [program for program, _device in self._hooks(index)]
+            gets_clsact = index not in qdiscs and all(program.adds_clsact for program in programs)
+            has_hooks = self._has_tcx or qdiscs.get(index) == "clsact" or gets_clsact
+            link_count = len(programs) if self._has_tcx else 0  # a filter keeps no file open
             if not has_hooks:
                 self.problems[index] = "its device has no clsact qdisc, and the kernel no tcx (Linux 6.6)"
             elif link_count > max(0, spare_files):

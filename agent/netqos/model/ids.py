@@ -22,6 +22,12 @@ RUNTIME_UNITS: Final = (
 )
 """The systemd units that run a container runtime and no kubelet."""
 
+DISTRIBUTION_UNITS: Final = (
+    *("k3s.service", "k3s-agent.service", "rke2-server.service", "rke2-agent.service"),
+    *("k0scontroller.service", "k0sworker.service"),
+)
+"""The systemd units that run both, and perhaps a control plane."""
+
 
 def canonical_address(text: str) -> str:
     """Return the canonical form of an IP address, with IPv4-mapped addresses as IPv4. Other text is unchanged."""

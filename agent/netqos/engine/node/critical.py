@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from netqos.model.ids import RUNTIME_UNITS, CgroupPath
+from netqos.model.ids import DISTRIBUTION_UNITS, RUNTIME_UNITS, CgroupPath
 from netqos.model.inputs import NodeFacts, PodFacts
 
 
@@ -24,3 +24,8 @@ def critical_cgroups(node: NodeFacts, pods: Iterable[PodFacts]) -> tuple[tuple[C
 def is_runtime(path: CgroupPath) -> bool:
     """Check for the unit of a container runtime that has no kubelet in it."""
     return path.rpartition("/")[2] in RUNTIME_UNITS
+
+
+def has_runtime(path: CgroupPath) -> bool:
+    """Check for a unit that contains a container runtime, with or without a kubelet."""
+    return path.rpartition("/")[2] in {*RUNTIME_UNITS, *DISTRIBUTION_UNITS}

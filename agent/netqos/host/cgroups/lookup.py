@@ -19,13 +19,13 @@ from netqos.host.cgroups.hierarchy import Hierarchy, Mode, detect
 from netqos.host.cgroups.pods import is_pods_root, pod_paths, pod_uid
 from netqos.host.cgroups.systemd import Units
 from netqos.model.health import Finding, info, warning
-from netqos.model.ids import RUNTIME_UNITS, CgroupPath, PodUid
+from netqos.model.ids import DISTRIBUTION_UNITS, RUNTIME_UNITS, CgroupPath, PodUid
 from netqos.model.inputs import KubernetesQos
 
 CRITICAL_UNITS = (
     *("ssh.service", "sshd.service", "system-ssh.slice", "system-sshd.slice"),
-    *("kubelet.service", "k3s.service", "k3s-agent.service", "rke2-server.service", "rke2-agent.service"),
-    *("k0scontroller.service", "k0sworker.service", "snap.microk8s.daemon-kubelite.service"),
+    *("kubelet.service", "snap.microk8s.daemon-kubelite.service"),
+    *DISTRIBUTION_UNITS,
     *RUNTIME_UNITS,
 )
 """The units that keep the node reachable and connected to its registry and API server, whatever pods send.

@@ -44,6 +44,7 @@ _SETTINGS: Final = struct.Struct("=QIII")
 _CONNECTION: Final = struct.Struct("=4xIQ")
 _ESTABLISHED: Final = 3  # enum stage
 _POD: Final = struct.Struct(f"=16xQ{len(COUNTED)}Q")
+_ENTRIES: Final = struct.Struct("=q")  # follows `_POD`
 _NEW_POD: Final = struct.Struct("=4xII")
 _GROUP_OFFSET: Final = 8
 _ADDRESS_BYTES: Final = 16
@@ -147,16 +148,27 @@ class WindowPrograms(PodPrograms):
 
     def expire(self, now_s: float) -> None:
         """Delete the entries of connections that have ended without a FIN or RST. `now_s` is monotonic."""
-        if not self.attached:
-            return
+        if self.attached:
+            self._delete_connections(
+                lambda _key, stage, seen_s: (
+                    now_s - seen_s > (IDLE_S if stage == _ESTABLISHED else HANDSHAKE_S)
+                )
+            )
+
+    def _delete_connections(self, is_chosen: Callable[[int, int, float], bool]) -> None:
+        """Delete entries, chosen by their receiver's key, their stage and the monotonic time of their last packet."""
         connections = self._map("nq_connections")
         for key, value in connections.items():
             stage, seen_us = _CONNECTION.unpack_from(value)
-            is_old = now_s - seen_us / _US_PER_S > (IDLE_S if stage == _ESTABLISHED else HANDSHAKE_S)
-            if is_old and connections.delete(key):
+            if is_chosen(_device_of(key), stage, seen_us / _US_PER_S) and connections.delete(key):
                 self._expired[_device_of(key)] += 1
         for index in self.attached & self._expired.keys():
             self._write_quota(index)
+
+    def _count_entries(self, index: int) -> int:
+        """Return how many entries a receiver has in the table."""
+        (added,) = _ENTRIES.unpack_from(self._map("nq_pods").get(U32.pack(index)) or b"", _POD.size)
+        return int(added) - self._expired[index]
 
     def _load_objects(self) -> dict[str, Descriptor]:
         """Load the programs that adopt connections, or else those that need neither CAP_PERFMON nor BTF."""

@@ -181,8 +181,16 @@ class Clsact:
         except FileExistsError as error:
             if hook == "egress" and (await self.qdiscs()).get(ifindex) == "ingress":
                 raise IngressQdiscInTheWay(error.errno, "the device has an ingress qdisc") from None
-            return any(tc_filter.marks_managed_clsact for tc_filter in await self.all_filters(ifindex))
+            return any(tc_filter.marks_managed_clsact for tc_filter in await self._dump_both_hooks(ifindex))
         return True
+
+    async def delete_unused_qdisc(self, ifindex: int) -> None:
+        """Delete the device's clsact qdisc if it has no filter at all."""
+        if not any(tc_filter.handle for tc_filter in await self._dump_both_hooks(ifindex)):
+            await self._write(tc_requests.delete_clsact(ifindex))
+
+    async def _dump_both_hooks(self, ifindex: int) -> list[tc.Filter]:
+        return [tc_filter for hook in tc.HOOKS for tc_filter in await self.dump_filters(ifindex, hook)]
 
     async def _dump(self, request: Request) -> list[bytes]:
         try:

@@ -38,6 +38,8 @@ COUNTING_NAME: Final = "netqos_count"
 COUNTING_HANDLE: Final = 0x4EC0
 WINDOWS_HANDLE: Final = 0x4EC1
 """The filters that belong to no backend. They share one name, so that earlier releases ignore them all."""
+MANAGED_CLSACT_FLAG: Final = 0x10000
+"""In the handle of such a filter, this stands for `MANAGED_CLSACT_SUFFIX`."""
 
 TCMSG: Final = struct.Struct("=B3xiIII")
 """struct tcmsg: family, ifindex, handle, parent, info."""
@@ -206,6 +208,8 @@ class Filter:
 
         A backend copies the other's mark to its own filter, so that the last to leave after a switch deletes the qdisc.
         """
+        if self.program == COUNTING_NAME:
+            return bool(self.handle & MANAGED_CLSACT_FLAG)
         is_named = self.program.startswith("netqos_") and self.program.endswith(MANAGED_CLSACT_SUFFIX)
         return is_named or any(action.cookie == MANAGED_CLSACT_COOKIE for action in self.actions)
 
