@@ -13,6 +13,7 @@
 
 #include "handover.h"
 #include "windows/adoption.h"
+#include "windows/gateways.h"
 #include "windows/handshake.h"
 #include "windows/host.h"
 #include "windows/offer.h"
@@ -66,7 +67,7 @@ static __always_inline void follow_ack(struct __sk_buff *skb, struct segment *se
 	struct connection *connection = download->connection;
 
 	connection->seen = segment->now;
-	if (connection->exclusion)
+	if (connection->exclusion || is_keep_alive(segment, connection))
 		return;
 	/* The sender has ignored the windows, or has seen ACKs that did not pass this program. A FIN and a window probe may
 	 * lie one byte beyond the edge.
@@ -79,6 +80,7 @@ static __always_inline void follow_ack(struct __sk_buff *skb, struct segment *se
 	note_ack(segment, download->pod, connection);
 	note_own_packet(segment, connection);
 	write_window(skb, segment, bpf_htons(offer(download, segment)));
+	send_keep_alive(skb, segment, connection);
 }
 
 /* Follow a TCP packet that a receiver sends. */
@@ -162,6 +164,7 @@ static __always_inline enum treatment follow_arrival(struct __sk_buff *skb, stru
 	if (segment->payload_bytes)
 		time_data(skb, segment, connection);
 	note_peers_packet(segment, connection);
+	count_for_keep_alive(segment, connection);
 	treatment = treatment_of(download, segment->now);
 	if (treatment == BOUNDED && (segment->tcp.syn || skb->len >= MIN_DATA_BYTES)) {
 		count_active(&download->pod->connections, &connection->counted_in);
@@ -319,7 +322,8 @@ SEC("tc") int netqos_host_tx(struct __sk_buff *skb)
 	if (skb->ingress_ifindex)
 		return TC_ACT_UNSPEC;
 	segment = only_entry(&nq_segment);
-	if (segment && parse_on_uplink(skb, segment, FROM_POD) && follow_hosts_packet(skb, segment))
+	if (segment && parse_on_uplink(skb, segment, FROM_POD) && !is_hosts_keep_alive(skb, segment) &&
+	    follow_hosts_packet(skb, segment))
 		from_pod(skb, segment);
 	return TC_ACT_UNSPEC;
 }

@@ -131,6 +131,10 @@ struct connection {
 	bool is_accepted, is_adopted;
 	bool is_lowered; /* the pod's latest packet has offered less than its socket */
 
+	/* gateways.h */
+	__u32 peers_ack;
+	__s32 keep_alive_bytes; /* received; each keep-alive takes its interval off */
+
 	/* waits.h */
 	__u32 timed_sequence, timed_since, untimed_bytes, last_arrival;
 

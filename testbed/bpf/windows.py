@@ -84,6 +84,10 @@ class Connection:
         assert data == _frame(self._addresses, header, flags, field, options, payload_bytes)
         return field
 
+    def keep_alive(self):
+        """Return the frame that bpf/windows/gateways.h sends beside a plain ACK."""
+        return _frame(self._addresses, (*self._ports, 0, self.received % 2**32), ACK, 0xFFFF, b"")
+
 
 def _frame(addresses, header, flags, window, options, payload_bytes=0):  # noqa: PLR0917 - a packet's fields
     options += bytes(-len(options) % 4)

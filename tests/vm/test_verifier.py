@@ -46,3 +46,11 @@ def test_windows_respect_the_conntrack_of_the_oldest_kernel_and_adopt_its_connec
     output = capfd.readouterr().out
     assert exit_code == 0, output
     assert "1 passed" in output
+
+
+def test_windows_cause_no_reset_at_a_nat_gateway_with_the_oldest_kernel(capfd):
+    tests = ["tests/system/test_window_gateways.py", "-k", "strict_gateway"]
+    exit_code = qemu.run(kernels.fetched("5.10"), [sys.executable, "-m", "pytest", "-q", *tests])
+    output = capfd.readouterr().out
+    assert exit_code == 0, output
+    assert "1 passed" in output

@@ -1,7 +1,9 @@
 """What the window programs do to single segments. Each call of `send` also checks the checksum."""
 
 import asyncio
+import contextlib
 import itertools
+import socket
 import struct
 import time
 from collections import Counter
@@ -30,6 +32,7 @@ from testbed.waiting import pause, wait_until
 
 SOCKETS_FIELD = 60000
 QUOTA = 20
+ALL_PROTOCOLS = 3
 MD5, AUTHENTICATION, MULTIPATH = (
     bytes([19, 18, *bytes(16)]),
     bytes([29, 16, *bytes(14)]),
@@ -312,6 +315,47 @@ def test_each_download_is_counted_under_its_treatment(programs):
         before = Counter(programs.read(LOOPBACK).treated_bytes)
         connection.receive(100, wire_bytes=5000)
         assert Counter(programs.read(LOOPBACK).treated_bytes) - before == {treatment: 5000}
+
+
+@pytest.fixture
+def sent_frames(programs):
+    """Provide a function that returns the frames which the programs have sent since its last call."""
+    with socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK) as tap:
+        tap.bind(("lo", ALL_PROTOCOLS))
+
+        def read():
+            frames = []
+            with contextlib.suppress(BlockingIOError):
+                while True:
+                    frame, (_, _, kind, *_) = tap.recvfrom(2000)
+                    frames += [frame] if kind == socket.PACKET_OUTGOING else []
+            return frames
+
+        yield read
+
+
+@pytest.mark.parametrize("family", [4, 6])
+def test_a_lowered_download_sends_a_keep_alive_early_and_then_rarely(programs, sent_frames, family):
+    connection = Connection(programs, family=family).connect()
+    connection.send()
+    sent_after_kb = []
+    for kilobytes in range(2, 5000, 2):
+        connection.receive(2000)
+        connection.send()
+        if frames := sent_frames():
+            assert frames == [connection.keep_alive()]
+            sent_after_kb.append(kilobytes)
+    assert sent_after_kb == [18, 4214]
+
+
+def test_a_keep_alive_is_copied_only_from_a_plain_ack_with_a_lowered_window(programs, sent_frames):
+    connection = Connection(programs).connect()
+    for _ in range(20):
+        connection.send(window=20)
+        connection.receive()
+    connection.send(payload_bytes=100)
+    connection.send(FIN | ACK)
+    assert sent_frames() == []
 
 
 def test_a_closed_window_and_its_reopening_pass(programs):

@@ -1,0 +1,110 @@
+"""A NAT gateway resets no download for a late packet that it would pass without netqos.
+
+Only the conntrack of a kernel before Linux 6.1 resets any, so tests/vm runs this under Linux 5.10.
+"""
+
+import contextlib
+import json
+import socket
+
+import pytest
+
+from netqos.linux.bpf import kernel_version
+from netqos.rig.networks import UPLINK, Network
+from netqos.rig.node import Rig
+from testbed.namespaces.checked_download import checked_download
+from tests.system.window_node import (
+    CHART_RIGHTS,
+    LEVELS,
+    LOW_BYTES,
+    daemon_on,
+    expect_low_window,
+    lowered_download,
+    node,
+    on_both,
+    on_both_hooks,
+)
+
+pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf")
+
+LIBERAL = "net/netfilter/nf_conntrack_tcp_be_liberal"
+MASQUERADE = """
+table inet gateway {
+    chain out {
+        type nat hook postrouting priority srcnat; oifname wire2 masquerade
+    }
+}
+"""
+COUNT_LARGEST_WINDOWS = """
+table inet seen {
+    counter largest {}
+    chain in {
+        type filter hook input priority filter; tcp flags == ack tcp window 65535 counter name largest
+    }
+}
+"""
+SOL_PACKET, PACKET_VNET_HDR, ALL_PROTOCOLS = 263, 15, 3
+LATE_BYTES = 100_000
+"""More than a SYN's window, and less than that of a checked download's socket."""
+TOO_LATE_BYTES = 500_000
+
+
+def resets_from(gateway):
+    return json.loads(gateway.run(["nstat", "-asjz", "TcpOutRsts"]).stdout)["kernel"]["TcpOutRsts"]
+
+
+def download_with_late_packet(receiver, server, address, late_bytes):
+    """Repeat a packet after `late_bytes`, as if it had been delayed and retransmitted. Return the window."""
+    with server.entered():
+        tap = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
+    with tap, checked_download(receiver, server, address) as download:
+        download.window_after(500_000)
+        tap.setsockopt(SOL_PACKET, PACKET_VNET_HDR, 1)  # keeps the packet's checksum offload
+        tap.settimeout(60)
+        tap.bind((UPLINK, ALL_PROTOCOLS))
+        download.window_after(1000)
+        while len(packet := tap.recv(2000)) < 1000:
+            pass
+        download.window_after(late_bytes)
+        tap.send(packet)
+        return download.window_after(300_000)
+
+
+def test_a_strict_gateway_passes_a_late_packet_of_a_lowered_connection():
+    with (
+        Rig(tuple(LEVELS), network=Network(masquerade=True)) as rig,
+        daemon_on(rig, "tc", rights=f"{CHART_RIGHTS},+sys_resource") as daemon,
+    ):
+        job, gateway, server = rig.pod("job"), rig.wire, rig.add_distant_peer()
+        addresses = (server.address, server.address6)
+        gateway.run(["nft", "-f", "-"], text=MASQUERADE)
+        gateway.set_sysctls({LIBERAL: 0})
+        rig.node.set_sysctls({LIBERAL: 1})
+
+        # Without netqos, the gateway resets a download only if the packet is later than the socket's window.
+        for address in addresses:
+            assert download_with_late_packet(job, server, address, LATE_BYTES) > LATE_BYTES
+        assert resets_from(gateway) == 0
+        with contextlib.suppress(ConnectionError):
+            download_with_late_packet(job, server, server.address, TOO_LATE_BYTES)
+        resets = resets_from(gateway)
+        assert (resets > 0) == (kernel_version() < (6, 1))
+
+        daemon.start(timeout_s=120)
+        for address in addresses:
+            expect_low_window(job, server, address)
+            assert download_with_late_packet(job, server, address, LATE_BYTES) < LOW_BYTES
+        assert resets_from(gateway) == resets
+
+
+@on_both
+@on_both_hooks
+def test_the_keep_alive_reaches_the_sender_and_leaves_its_window_low(backend, hook):
+    """A checked download fails if its sender has taken the large window, because the next ACK would retract it."""
+    with (
+        node(backend, hook, network=Network(hop=True, masquerade=True)) as (rig, _daemon),
+        lowered_download(rig) as download,
+    ):
+        rig.wire.run(["nft", "-f", "-"], text=COUNT_LARGEST_WINDOWS)
+        assert download.window_after(4 << 20) < LOW_BYTES
+        assert "packets 1 " in rig.wire.run(["nft", "list", "counter", "inet", "seen", "largest"]).stdout
