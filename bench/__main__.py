@@ -54,6 +54,7 @@ from bench.packet_cost.edge_cost import edge_cost
 from bench.packet_cost.fast_nic import fast_nic
 from bench.packet_cost.shaping_cost import shaping_cost
 from bench.packet_cost.tc import packet_cost
+from bench.packet_cost.uplink_windows import uplink_windows_cost
 from bench.programs.report import programs
 from bench.rack.cases import rack
 from bench.reaction.kube_latency import kube_latency
@@ -89,6 +90,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "shaping-cost": shaping_cost,
     "packet-cost": packet_cost,
     "edge-cost": edge_cost,
+    "uplink-windows-cost": uplink_windows_cost,
     "host-connections": host_connections,
     "many": many,
     "queries": queries,

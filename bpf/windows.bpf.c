@@ -319,7 +319,7 @@ SEC("tc") int netqos_host_tx(struct __sk_buff *skb)
 {
 	struct segment *segment;
 
-	if (skb->ingress_ifindex)
+	if (skb->ingress_ifindex || is_foreign(skb, FROM_POD))
 		return TC_ACT_UNSPEC;
 	segment = only_entry(&nq_segment);
 	if (segment && parse_on_uplink(skb, segment, FROM_POD) && !is_hosts_keep_alive(skb, segment) &&
@@ -331,8 +331,11 @@ SEC("tc") int netqos_host_tx(struct __sk_buff *skb)
 /* Ingress of an uplink or a tunnel, which comes before the hook on which the tc backend redirects. */
 SEC("tc") int netqos_host_rx(struct __sk_buff *skb)
 {
-	struct segment *segment = only_entry(&nq_segment);
+	struct segment *segment;
 
+	if (is_foreign(skb, TO_POD))
+		return TC_ACT_UNSPEC;
+	segment = only_entry(&nq_segment);
 	if (segment && parse_on_uplink(skb, segment, TO_POD))
 		to_host(skb, segment);
 	return TC_ACT_UNSPEC;

@@ -18,6 +18,7 @@
 #define UPLINKS 256
 #define HOST_STARTS 16384
 #define OWNERS (3 * PODS)
+#define FOREIGN_HASHES 256
 #define MAX_CGROUP_DEPTH 10
 
 /* A connection is slow up to this rate plus a second's burst. netqos.model.host_ingress has the same numbers. */
@@ -45,9 +46,16 @@ struct host_start {
 
 /* Kept off the stack for the same reason as `struct segment`. */
 struct host_buffers {
+	union {
+		struct iphdr ipv4;
+		struct ipv6hdr ipv6;
+		__u8 bytes[sizeof(struct ipv6hdr) + sizeof(struct tcphdr)];
+	} glimpse;
+	struct connection_key key;
 	struct bpf_sock_tuple tuple;
 	struct owner_key owner;
 	struct host_start empty_start;
+	__u32 foreign_hashes[FOREIGN_HASHES]; /* of sockets that is_from_host() has not found */
 };
 
 /* A `struct connection_key` without its device, because a reply may come through another uplink. */
@@ -68,17 +76,6 @@ static __always_inline struct host_start *find_start(struct segment *segment)
 	return bpf_map_lookup_elem(&nq_host_starts, segment->key.pod_address);
 }
 
-/* Read a TCP packet on an uplink into this CPU's buffer. Return false for any other packet. */
-static __always_inline bool parse_on_uplink(struct __sk_buff *skb, struct segment *segment, enum direction direction)
-{
-	const __u32 *header_bytes;
-
-	segment->key = (struct connection_key){ .device = NO_RECEIVER };
-	segment->entry_device = skb->ifindex;
-	header_bytes = bpf_map_lookup_elem(&nq_link_headers, &segment->entry_device);
-	return header_bytes && parse(skb, *header_bytes, segment, direction);
-}
-
 /* Return what an incoming packet took on the wire. Each segment of a merged packet had the same headers. */
 static __always_inline __u32 bytes_on_wire(const struct __sk_buff *skb, const struct segment *segment)
 {
@@ -94,13 +91,14 @@ static __always_inline __u32 bytes_on_wire(const struct __sk_buff *skb, const st
  * The packet of a pod on macvlan or ipvlan looks like the host's, and may even be masqueraded. But its socket cannot be
  * found here. The search uses the socket's own addresses, because NAT may have changed the packet's.
  */
-static __always_inline bool is_from_host(struct __sk_buff *skb, const struct segment *segment, struct bpf_sock_tuple *tuple)
+static __always_inline bool is_from_host(struct __sk_buff *skb, const struct tcphdr *tcp, struct host_buffers *buffers)
 {
+	struct bpf_sock_tuple *tuple = &buffers->tuple;
 	struct bpf_sock *sender = skb->sk, *found;
-	bool is_connected;
+	bool is_connected = false;
 
 	/* The last ACKs of a connection must not add its entry again. */
-	if (!sender || (!segment->tcp.syn && sender->state != BPF_TCP_ESTABLISHED))
+	if (!sender || (!tcp->syn && sender->state != BPF_TCP_ESTABLISHED))
 		return false;
 	if (skb->protocol == bpf_htons(ETH_P_IP)) {
 		tuple->ipv4.saddr = ONCE(sender->dst_ip4);
@@ -119,23 +117,97 @@ static __always_inline bool is_from_host(struct __sk_buff *skb, const struct seg
 		tuple->ipv6.dport = bpf_htons(ONCE(sender->src_port));
 		found = bpf_skc_lookup_tcp(skb, tuple, sizeof(tuple->ipv6), BPF_F_CURRENT_NETNS, 0);
 	}
-	if (!found)
-		return false;
-	is_connected = found->state != BPF_TCP_LISTEN;
-	bpf_sk_release(found);
+	if (found) {
+		is_connected = found->state != BPF_TCP_LISTEN;
+		bpf_sk_release(found);
+	}
+	if (!is_connected)
+		buffers->foreign_hashes[skb->hash % FOREIGN_HASHES] = skb->hash;
 	return is_connected;
 }
 
-/* Add an entry for a SYN, a SYN-ACK or a bare ACK of the host. Every download sends the latter, and few others do.
- *
- * The peer's SYN is not needed: a SYN-ACK has only the options that both ends support.
+/* Check whether this CPU has lately searched for the packet's socket in vain. Each socket has a random hash. */
+static __always_inline bool has_foreign_socket(const struct __sk_buff *skb, const struct host_buffers *buffers)
+{
+	__u32 hash = skb->hash;
+
+	return hash && buffers->foreign_hashes[hash % FOREIGN_HASHES] == hash;
+}
+
+/* A connection gets its entry with a SYN, a SYN-ACK or a bare ACK. Every download sends the latter, and few others do. */
+static __always_inline bool may_add_start(const struct tcphdr *tcp, __u32 payload_bytes)
+{
+	return tcp->syn || !(tcp->rst || tcp->fin || payload_bytes);
+}
+
+/* Go on with is_foreign() for a packet whose addresses are in the key. `tcp_bytes` includes the TCP header. */
+static __always_inline bool is_foreign_tcp(struct __sk_buff *skb, struct host_buffers *buffers, __u32 tcp_offset,
+					   __u32 tcp_bytes, enum direction direction)
+{
+	const struct tcphdr *tcp = (void *)&buffers->glimpse.bytes[tcp_offset];
+
+	buffers->key.pod_port = direction == FROM_POD ? tcp->source : tcp->dest;
+	buffers->key.peer_port = direction == FROM_POD ? tcp->dest : tcp->source;
+	if (bpf_map_lookup_elem(&nq_host_starts, buffers->key.pod_address))
+		return false;
+	return direction == TO_POD || !may_add_start(tcp, tcp_bytes - tcp->doff * 4) || !is_from_host(skb, tcp, buffers);
+}
+
+/* Check whether a packet is surely of no interest. Every pod's packet gets here, so this calls half as many helpers as
+ * parse_on_uplink() would, and leaves the unusual packets to that function.
  */
+static __always_inline bool is_foreign(struct __sk_buff *skb, enum direction direction)
+{
+	struct host_buffers *buffers = only_entry(&nq_host_buffers);
+	__be32 *source, *destination;
+	struct ipv6hdr *ipv6;
+	struct iphdr *ipv4;
+
+	if (!buffers || (direction == FROM_POD && has_foreign_socket(skb, buffers)))
+		return true;
+	ipv4 = &buffers->glimpse.ipv4;
+	ipv6 = &buffers->glimpse.ipv6;
+	buffers->key = (struct connection_key){};
+	source = direction == FROM_POD ? buffers->key.pod_address : buffers->key.peer_address;
+	destination = direction == FROM_POD ? buffers->key.peer_address : buffers->key.pod_address;
+	if (skb->protocol == bpf_htons(ETH_P_IP)) {
+		if (bpf_skb_load_bytes_relative(skb, 0, ipv4, sizeof(*ipv4) + sizeof(struct tcphdr), BPF_HDR_START_NET))
+			return false;
+		if (ipv4->protocol != IPPROTO_TCP || ipv4->ihl != sizeof(*ipv4) / 4)
+			return ipv4->protocol != IPPROTO_TCP;
+		source[3] = ipv4->saddr;
+		destination[3] = ipv4->daddr;
+		return is_foreign_tcp(skb, buffers, sizeof(*ipv4), bpf_ntohs(ipv4->tot_len) - sizeof(*ipv4), direction);
+	}
+	if (skb->protocol != bpf_htons(ETH_P_IPV6))
+		return true;
+	if (bpf_skb_load_bytes_relative(skb, 0, ipv6, sizeof(buffers->glimpse), BPF_HDR_START_NET))
+		return false;
+	if (ipv6->nexthdr != IPPROTO_TCP)
+		return ipv6->nexthdr != IPPROTO_HOPOPTS;
+	__builtin_memcpy(source, &ipv6->saddr, sizeof(ipv6->saddr));
+	__builtin_memcpy(destination, &ipv6->daddr, sizeof(ipv6->daddr));
+	return is_foreign_tcp(skb, buffers, sizeof(*ipv6), bpf_ntohs(ipv6->payload_len), direction);
+}
+
+/* Read a TCP packet on an uplink into this CPU's buffer. Return false for any other packet. */
+static __always_inline bool parse_on_uplink(struct __sk_buff *skb, struct segment *segment, enum direction direction)
+{
+	const __u32 *header_bytes;
+
+	segment->key = (struct connection_key){ .device = NO_RECEIVER };
+	segment->entry_device = skb->ifindex;
+	header_bytes = bpf_map_lookup_elem(&nq_link_headers, &segment->entry_device);
+	return header_bytes && parse(skb, *header_bytes, segment, direction);
+}
+
+/* Add an entry if the packet is the host's. The peer's SYN is not needed: a SYN-ACK has only what both ends support. */
 static __always_inline void add_start(struct __sk_buff *skb, struct segment *segment)
 {
 	struct host_buffers *buffers = only_entry(&nq_host_buffers);
 	struct host_start *start;
 
-	if (!buffers || !is_from_host(skb, segment, &buffers->tuple))
+	if (!buffers || !is_from_host(skb, &segment->tcp, buffers))
 		return;
 	bpf_map_update_elem(&nq_host_starts, segment->key.pod_address, &buffers->empty_start, BPF_ANY);
 	start = find_start(segment);
@@ -249,7 +321,7 @@ static __always_inline bool follow_hosts_packet(struct __sk_buff *skb, struct se
 	if (!start || tcp->syn || tcp->rst) {
 		if (start)
 			delete_start(segment, start);
-		if (tcp->syn || !(tcp->rst || tcp->fin || segment->payload_bytes))
+		if (may_add_start(tcp, segment->payload_bytes))
 			add_start(skb, segment);
 		return false;
 	}

@@ -54,9 +54,13 @@ def checked_download(
     address: str,
     *,
     is_accepted: bool = False,
+    port: int = 0,
     prepare: Callable[[socket.socket], None] = lambda _end: None,
 ) -> Iterator[CheckedDownload]:
-    """Connect the pod to the peer at `address`, or with `is_accepted` the reverse. `prepare` sets socket options."""
+    """Connect the pod to the peer at `address`, or with `is_accepted` the reverse.
+
+    The listener has `port`, or else any. `prepare` sets socket options.
+    """
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with contextlib.ExitStack() as stack:
         ends = []
@@ -68,8 +72,12 @@ def checked_download(
             prepare(end)
             ends.append(end)
         listener, client = ends
+        if port:
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            listener.bind(("", port))
         listener.listen()
         client.connect((address, listener.getsockname()[1]))
         server = stack.enter_context(listener.accept()[0])
+        listener.close()
         server.settimeout(_TIMEOUT_S)
         yield CheckedDownload(client, server) if is_accepted else CheckedDownload(server, client)

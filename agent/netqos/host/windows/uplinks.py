@@ -18,7 +18,7 @@ from netqos.host.pod_hooks import Device, Program
 from netqos.host.pod_programs import U32
 from netqos.host.windows.programs import WindowPrograms
 from netqos.linux.network.link_kinds import OVERLAY_KINDS
-from netqos.model.host_receivers import HostReceivers
+from netqos.model.host_receivers import Owners
 from netqos.model.ids import PodUid
 
 IDLE_S: Final = 1.0
@@ -66,16 +66,17 @@ class NodeWindowPrograms(WindowPrograms):
         self._uplinks: set[int] = set()
         """The keys of the map `nq_link_headers`."""
 
-    def set_host(self, receivers: HostReceivers, headers: Mapping[int, int]) -> dict[int, PodUid]:
+    def set_host(self, owners: Owners, headers: Mapping[int, int]) -> dict[int, PodUid]:
         """Let the next `watch` follow the host's connections on the devices of `link_headers`.
 
         Return the receivers by their keys. The caller passes these on like the devices of pods.
         """
-        self._keys = {uid: self._keys.get(uid) or next(self._unused_keys) for uid in receivers.groups}
-        self._link_headers = headers if receivers.groups else {}
+        receivers = {uid for uid in owners.values() if uid is not None}
+        self._keys = {uid: self._keys.get(uid) or next(self._unused_keys) for uid in receivers}
+        self._link_headers = headers if receivers else {}
         self._owners = {
             _OWNER.pack(*owner): _NO_RECEIVER if uid is None else self._keys[uid]
-            for owner, uid in receivers.owners.items()
+            for owner, uid in owners.items()
         }
         return {key: uid for uid, key in self._keys.items()}
 
