@@ -32,7 +32,7 @@ static __always_inline __s64 max(__s64 first, __s64 second)
 }
 
 /* The receivers of a group share a lease, a census and a due. `Group` in agent/netqos/model/windows.py names them. */
-#define GROUPS 4
+#define GROUPS 5
 
 /* Written by the agent for each group. Rates are bytes a millisecond. */
 struct settings {

@@ -26,6 +26,7 @@ from tests.system.window_node import (
     LEVELS,
     LOW_BYTES,
     expect_low_window,
+    filters,
     lowered_download,
     node,
     on_both,
@@ -37,11 +38,6 @@ from tests.system.window_node import (
 )
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "bridge")
-
-
-def filters(rig):
-    shown = [["tc", "filter", "show", "dev", rig.pod("job").link, hook] for hook in ("ingress", "egress")]
-    return "".join(rig.node.run(command).stdout for command in shown)
 
 
 def turn_off_checksum_offloads(namespace, device):
@@ -136,7 +132,7 @@ def test_each_switch_gives_the_sockets_their_windows_back():
     with node(hook="clsact") as (rig, daemon):
         promoted = [workload(rig, name, level) for name, level in (LEVELS | {"job": Level.L1}).items()]
         for change in (
-            {"workloads": promoted},
+            {"workloads": promoted, "loop": {"receiveWindows": "l2"}},
             {"loop": {"receiveWindows": False}},
             {"loop": {"ingressHeadroom": 0}},
             {"node": daemon.settings["node"] | {"mode": "observe"}},

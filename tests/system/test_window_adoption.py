@@ -58,7 +58,7 @@ def test_connections_that_are_older_than_the_agent_are_adopted(rig, backend):
 def test_the_download_of_a_pod_that_moves_to_l2_is_adopted(rig):
     with daemon_on(rig, "tc", rights=CHART_RIGHTS) as daemon:
         promoted = [workload(rig, name, level) for name, level in (LEVELS | {"job": Level.L1}).items()]
-        daemon.configure(daemon.settings | {"workloads": promoted})
+        daemon.configure(daemon.settings | {"workloads": promoted, "loop": {"receiveWindows": "l2"}})
         daemon.start(timeout_s=120)
         with checked_download(rig.pod("job"), rig.wire, rig.wire.address) as download:
             assert download.window_after() > LOW_BYTES

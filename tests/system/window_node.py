@@ -28,7 +28,7 @@ on_both_hooks = pytest.mark.parametrize(
 
 
 @contextlib.contextmanager
-def daemon_on(rig, backend, hook="tcx", *, rights="", options=None, **more):
+def daemon_on(rig, backend, hook="tcx", *, rights="", options=None, levels=LEVELS, **more):
     """Provide a daemon that has not been started, while the service is active. `options` are the ebpf backend's."""
     with backend_sections(backend) as sections:
         if backend == "ebpf":
@@ -36,7 +36,7 @@ def daemon_on(rig, backend, hook="tcx", *, rights="", options=None, **more):
                 "attach": "auto" if hook == "tcx" else hook,
                 **(options or {}),
             }
-        settings = document(rig, LEVELS, node={"bandwidth": {"tx": "30M", "rx": "30M"}}, **sections, **more)
+        settings = document(rig, levels, node={"bandwidth": {"tx": "30M", "rx": "30M"}}, **sections, **more)
         daemon = ConfinedDaemon(rig, settings)
         daemon.rights, daemon.hook, daemon.settings = rights or RIGHTS[backend], hook, settings
         with thin_flow(rig.pod("service"), rig.wire, rig.wire.address, HEARTBEAT) as ask:
@@ -52,6 +52,11 @@ def node(backend="tc", hook="tcx", *, network=None, **settings):
     ):
         daemon.start(timeout_s=120)
         yield rig, daemon
+
+
+def filters(rig, pod="job"):
+    shown = [["tc", "filter", "show", "dev", rig.pod(pod).link, hook] for hook in ("ingress", "egress")]
+    return "".join(rig.node.run(command).stdout for command in shown)
 
 
 def window_of(pod, peer, address, **options):

@@ -114,6 +114,7 @@ _FORMS = {
     "boolean": (text(f"(?i:{_ON}|{_OFF})", "boolean"), "true or false"),
     "count": ({"type": "integer", "minimum": 0}, "a whole number from 0"),
     "toggle": (text(f"(?i:auto|{_ON}|{_OFF})", "boolean"), "true, false or auto"),
+    "window_scope": (text(f"(?i:l2|{_ON}|{_OFF})", "boolean"), "true, false or l2"),
     "parse_mode": (text("(?i:enforce|observe)"), "enforce or observe"),
     "on_exit": (text("(?i:keep|restore)"), "keep or restore"),
     "parse_level": (text("[lL][012]"), "l0, l1 or l2"),

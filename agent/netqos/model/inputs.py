@@ -26,6 +26,14 @@ class Toggle(enum.Enum):
     AUTO = "auto"
 
 
+class WindowScope(enum.Enum):
+    """Whose receive windows may be lowered: everybody's, only those of L2's pods, or nobody's."""
+
+    ALL = "true"
+    L2 = "l2"
+    NONE = "false"
+
+
 class OnExit(enum.Enum):
     """Whether SIGTERM leaves the shaping in place or removes it."""
 

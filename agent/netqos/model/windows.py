@@ -1,4 +1,4 @@
-"""What receive windows do on a node, and to each batch pod's downloads."""
+"""What receive windows do on a node, and to each receiver's downloads."""
 
 from __future__ import annotations
 
@@ -10,6 +10,9 @@ from typing import Final
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level
 
+REST_OF_HOST_UID: Final = PodUid("host:unshaped")
+"""The receiver for the host's connections that the backend does not shape. No pod or workload has this UID."""
+
 
 class Group(enum.IntEnum):
     """The receivers that share a lease and a due. The value is the key of `nq_settings` in bpf/windows/maps.h."""
@@ -19,6 +22,8 @@ class Group(enum.IntEnum):
     L2 = 2
     HOST = 3
     """The host's unshaped traffic."""
+    UNBOUNDED = 4
+    """The receivers that keep their windows for now. This group never gets a lease."""
 
     @classmethod
     def of(cls, level: Level) -> Group:
@@ -28,7 +33,7 @@ class Group(enum.IntEnum):
     @property
     def level(self) -> Level:
         """The level in which the group's traffic counts."""
-        return Level.L0 if self is Group.HOST else Level(self.value)
+        return Level.L0 if self >= Group.HOST else Level(self.value)
 
 
 class Treatment(enum.Enum):
@@ -36,7 +41,7 @@ class Treatment(enum.Enum):
 
     BOUNDED = "bounded"
     NO_SERVICE = "no-service"
-    """Windows are lowered only while a service is active."""
+    """Nobody else in the same or a higher level is receiving."""
     NOT_TCP = "not-tcp"
     UNKNOWN_SCALE = "unknown-scale"
     """The programs have missed the handshake, and have not read the socket."""
@@ -48,7 +53,7 @@ class Treatment(enum.Enum):
     """The sender has sent beyond its window."""
     STALLED = "stalled"
     HOST = "host"
-    """The workload uses the network of the host."""
+    """The connections are the host's, which a setting leaves alone."""
     RULE = "rule"
     """An ingress rule moves some of the pod's traffic to another level."""
     UNSEEN = "unseen"
@@ -59,7 +64,7 @@ COUNTED: Final = tuple(Treatment)[: list(Treatment).index(Treatment.HOST)]
 """The treatments that the programs count: `enum treatment` of bpf/windows/maps.h, in its order."""
 
 Downloads = Mapping[Treatment, float]
-"""A pod's recent bytes from the uplinks, by their treatment."""
+"""A receiver's recent bytes from the uplinks, by their treatment."""
 
 
 class State(enum.Enum):
@@ -67,7 +72,7 @@ class State(enum.Enum):
 
     ACTIVE = "active"
     STANDBY = "standby"
-    """It will as soon as a batch pod downloads beside a service."""
+    """It will as soon as a download has another receiver beside it."""
     OFF = "off"
     """A setting, the mode or a missing total rules windows out."""
     UNAVAILABLE = "unavailable"
@@ -76,7 +81,7 @@ class State(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WindowReport:
-    """The node's state with its `reason`, and the L2 pods that have lately downloaded.
+    """The node's state with its `reason`, and the receivers that have lately downloaded.
 
     While the state is active, the reason is empty unless some pods lack the programs.
     `problems` says why the windows of some or all pods cannot be lowered. With `can_adopt`, the programs can read
@@ -91,7 +96,7 @@ class WindowReport:
 
     @property
     def bounded_share(self) -> float | None:
-        """The part of L2's recent downloads that windows bound, or None without any."""
+        """The part of the receivers' recent downloads that windows bound, or None without any."""
         total_bytes = sum(sum(downloads.values()) for downloads in self.pods.values())
         bounded_bytes = sum(downloads.get(Treatment.BOUNDED, 0) for downloads in self.pods.values())
         return bounded_bytes / total_bytes if total_bytes else None

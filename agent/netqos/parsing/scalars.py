@@ -10,7 +10,7 @@ from fractions import Fraction
 from typing import Literal
 
 from netqos.errors import Rejected
-from netqos.model.inputs import OnExit, Toggle
+from netqos.model.inputs import OnExit, Toggle, WindowScope
 from netqos.model.mode import Mode
 from netqos.model.quantities import parse_bandwidth, parse_percent
 from netqos.model.texts import format_value, join_alternatives
@@ -176,6 +176,17 @@ def toggle(value: object) -> Toggle:
     except Rejected:
         hint = "write true, false or auto"
         raise Rejected(f"{format_value(value)}; allowed: auto, true, false", hint=hint) from None
+
+
+def window_scope(value: object) -> WindowScope:
+    """Parse `l2` or a boolean."""
+    if isinstance(value, str) and value.lower() == WindowScope.L2.value:
+        return WindowScope.L2
+    try:
+        return WindowScope.ALL if boolean(value) else WindowScope.NONE
+    except Rejected:
+        hint = "write true, false, or l2 for only the pods in L2"
+        raise Rejected(f"{format_value(value)}; allowed: true, false, l2", hint=hint) from None
 
 
 def parse_mode(value: object) -> Mode:

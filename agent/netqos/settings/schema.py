@@ -38,6 +38,7 @@ from netqos.settings.sections import (
     ToggleValue,
     Total,
     Uplink,
+    WindowScopeValue,
     WorkloadName,
     WorkloadSection,
     entries,
@@ -241,9 +242,9 @@ class LoopSection(Section):
         default=_LOOP.ingress_headroom,
         description="The largest part of the ingress total left unused beside downloads, up to 50%; 0 for none.",
     )
-    receive_windows: Flag = Field(
+    receive_windows: WindowScopeValue = Field(
         default=_LOOP.receive_windows,
-        description="Slow the downloads of L2 at their senders, by lowering TCP's receive windows.",
+        description="Slow downloads at their senders, by lowering TCP's receive windows; `l2` only for L2's pods.",
     )
 
 

@@ -14,7 +14,7 @@ from pydantic.alias_generators import to_camel
 from pydantic_core import PydanticCustomError
 
 from netqos.errors import Rejected
-from netqos.model.inputs import Amount, OnExit, Toggle
+from netqos.model.inputs import Amount, OnExit, Toggle, WindowScope
 from netqos.model.levels import Level
 from netqos.model.quantities import parse_amount, parse_bandwidth, parse_burst, parse_limit, parse_packet_rate
 from netqos.model.texts import format_value
@@ -139,6 +139,7 @@ DscpRange = Annotated[tuple[int, int], parsed_by(scalars.dscp_range)]
 Interval = Annotated[float, parsed_by(scalars.duration(0.005, 10.0))]
 Hold = Annotated[float, parsed_by(scalars.duration(0.0, 60.0))]
 ToggleValue = Annotated[Toggle, parsed_by(scalars.toggle)]
+WindowScopeValue = Annotated[WindowScope, parsed_by(scalars.window_scope)]
 LogLevel = Annotated[str, parsed_by(scalars.one_of("debug", "info", "warning", "error"))]
 LogFormat = Annotated[str, parsed_by(scalars.one_of("auto", "text", "json"))]
 Exit = Annotated[OnExit, parsed_by(scalars.on_exit)]

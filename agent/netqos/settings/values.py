@@ -13,7 +13,7 @@ from typing import Literal
 
 from netqos.model.health import Finding
 from netqos.model.ids import CgroupPath, IfName
-from netqos.model.inputs import NO_LIMITS, NamespaceRule, NodePolicy, OnExit, Percent, Toggle
+from netqos.model.inputs import NO_LIMITS, NamespaceRule, NodePolicy, OnExit, Percent, Toggle, WindowScope
 from netqos.model.labels import LabelSelector
 from netqos.model.levels import DEFAULT_CLASSES, Direction, Level, PerDirection, PerLevel
 from netqos.model.mode import Mode
@@ -81,7 +81,7 @@ class LoopSettings:
     """The control loop's intervals, its contention thresholds, and the hold-down time for leaving contention.
 
     `ingress_headroom` is the largest fraction of the ingress total that the loop may leave unused; 0 for none.
-    `receive_windows` allows lowering the TCP windows of L2's pods.
+    `receive_windows` says whose TCP windows may be lowered.
     """
 
     interval_s: float = 0.05
@@ -91,12 +91,12 @@ class LoopSettings:
     leave: float = 0.85
     hold_s: float = 1.0
     ingress_headroom: float = 0.2
-    receive_windows: bool = True
+    receive_windows: WindowScope = WindowScope.ALL
 
     @property
     def lowers_windows(self) -> bool:
         """Whether receive windows are on. Without headroom they are off too."""
-        return self.receive_windows and self.ingress_headroom > 0
+        return self.receive_windows is not WindowScope.NONE and self.ingress_headroom > 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

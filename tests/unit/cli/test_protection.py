@@ -16,7 +16,7 @@ from netqos.engine.usage.observation import LinkUse, Observation
 from netqos.engine.usage.record import Interval, Link, Use
 from netqos.engine.usage.short_intervals import Estimate, Sample, with_sample
 from netqos.engine.usage.steady_rate import SteadyRate
-from netqos.engine.windows import MEMORY_S
+from netqos.engine.windows.coverage import MEMORY_S
 from netqos.koordinator.load import decode_load, encode_load
 from netqos.model.evidence import Evidence, TrafficVerdict
 from netqos.model.health import info, warning

@@ -62,14 +62,9 @@ class Bystanders:
         return len(self.light.keys() | self.bulk_at_s.keys()) > 1
 
     @property
-    def may_be_present(self) -> bool:
-        """Whether a bystander is not ruled out. Receive windows cost little, and cannot take back a large offer."""
-        if not self.at_s:
-            return True
-        is_lone_job = not self.has_several_receivers and all(
-            pod.level is Level.L2 for pod in self.light.values()
-        )
-        return (self.is_present or self.has_candidate) and not is_lone_job
+    def active(self) -> set[PodUid]:
+        """The pods that still count as receiving, be it little or much."""
+        return self.bulk | {uid for uid, last in self.light.items() if self.at_s - last.at_s < last.active_s}
 
 
 def step(state: Bystanders, now_s: float, uses: Mapping[PodUid, Use], *, is_contended: bool) -> Bystanders:

@@ -7,8 +7,9 @@ import random
 from collections.abc import Mapping
 from typing import Final
 
-from netqos.engine.usage import crowding, history, observation, record
+from netqos.engine.usage import crowding, heavy, history, observation, record
 from netqos.engine.usage.crowding import Crowd
+from netqos.engine.usage.heavy import HeavyReceivers
 from netqos.engine.usage.history import History
 from netqos.engine.usage.observation import Moved, Observation
 from netqos.engine.usage.past_pods import PastPods, PodBytes
@@ -37,9 +38,10 @@ _MAX_AGE_S: Final = 0.1
 
 
 class UsageMonitor(Monitor):
-    """Keeps `history`, `peaks` and `observation` up to date. Only the peaks outlast a change of the mode."""
+    """Keeps `history`, `heavy`, `peaks` and `observation` up to date. Only the peaks outlast a change of the mode."""
 
     _last: Reading | None
+    _is_observing: bool
 
     def __init__(self, rates: RateLog) -> None:
         """`rates` has the levels' means, and gets their bytes while the agent observes."""
@@ -78,7 +80,12 @@ class UsageMonitor(Monitor):
                 else {direction: self._link(sources, direction) for direction in Direction}
             )
             self._add(composition, last, reading, links)
+        self._full_bytes = self._rates.full_ingress_bytes()
         self._last, self._due_s = reading, reading.at_s + self._pause_s(len(reading.leaves))
+
+    def new_full_bytes(self) -> PerLevel[int]:
+        """Return what each level has received on a full link in the current interval."""
+        return PerLevel(*map(int.__sub__, self._rates.full_ingress_bytes(), self._full_bytes))
 
     def history_in(self, *, is_observing: bool) -> History:
         """Return the history, unless it is still that of the other mode."""
@@ -86,6 +93,8 @@ class UsageMonitor(Monitor):
 
     def _start_mode(self, *, is_observing: bool) -> None:
         self.history = History()
+        self.heavy = HeavyReceivers()
+        self._full_bytes = PerLevel(0, 0, 0)
         self.observation = Observation()
         self.findings = ()
         self._is_observing = is_observing
@@ -119,6 +128,12 @@ class UsageMonitor(Monitor):
         self.history = history.step(
             self.history, interval, {DOWNLOADS_UID, *(pod.uid for pod in desired.pods)}
         )
+        total_bps = desired.directions.rx.total_bps
+        if total_bps and not self._is_observing:
+            full_bps = self.new_full_bytes().map(lambda count: 8 * count / interval.seconds)
+            self.heavy = heavy.step(
+                self.heavy, now.at_s, heavy.find(rx, full_bps=full_bps, total_bps=total_bps)
+            )
         self.peaks.add(interval, has_exact_end=now.took_s <= _MAX_READ_S)
         for direction, crowd in self._crowds.items():
             self._crowds[direction] = crowding.step(

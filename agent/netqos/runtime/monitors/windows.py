@@ -1,4 +1,4 @@
-"""Keep the window programs on the pods of L2, and let them lower windows while a service would gain."""
+"""Keep the window programs on the receivers, and let them lower windows while another receiver would gain."""
 
 from __future__ import annotations
 
@@ -8,21 +8,25 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from netqos.backend import EnteringPods
-from netqos.engine import windows
-from netqos.engine.windows import Coverage
+from netqos.engine.windows import coverage
+from netqos.engine.windows.coverage import Coverage
+from netqos.engine.windows.level_rates import Ingress, level_rate
+from netqos.engine.windows.receivers import Receiver, choose, groups, is_lowering
 from netqos.host.evidence.origins import origins
 from netqos.host.windows.hazards import find_hazard
 from netqos.host.windows.programs import InnerHook, PodState, WindowPrograms
 from netqos.linux.reader import READ_ERRORS
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
-from netqos.model.levels import Direction, Level
+from netqos.model.inputs import WindowScope
+from netqos.model.levels import Direction
 from netqos.model.traffic import counter_increase
-from netqos.model.windows import Group, State, Treatment, WindowReport
+from netqos.model.windows import REST_OF_HOST_UID, Group, State, Treatment, WindowReport
 from netqos.runtime.monitors.attaching import watch_and_log
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.headroom import HeadroomMonitor
 from netqos.runtime.monitors.usage import UsageMonitor
+from netqos.runtime.monitors.window_traffic import WindowTraffic
 
 INTERVAL_S: Final = 0.5
 
@@ -33,6 +37,12 @@ UPKEEP_S: Final = 30.0
 """How often old entries expire, and the devices are looked up in any case."""
 
 _UNSEEN: Final = "its ingress passes no host-side device, or another program takes it first"
+
+_NO_RECEIVER: Final = {
+    WindowScope.ALL: "no pod is in L2 or receives heavily",
+    WindowScope.L2: "no pod is in L2",
+}
+_NO_BYSTANDER: Final = "no download has another active receiver in the same or a higher level"
 
 _QUEUE_OBSTACLES: Final = {
     None: "the backend does not queue ingress yet",
@@ -48,11 +58,11 @@ class WindowMonitor(Monitor):
     def __init__(
         self, monotonic: Callable[[], float], usage: UsageMonitor, headroom: HeadroomMonitor
     ) -> None:
-        """Read from `headroom` whether a service is active, and report the throttled pods to `usage`."""
+        """Read the receivers' traffic from both monitors, and report the throttled pods to `usage`."""
         super().__init__()
         self._programs = WindowPrograms(monotonic)
         self._usage = usage
-        self._headroom = headroom
+        self._traffic = WindowTraffic(usage, headroom)
         self._has_started = False
         self._is_ingress_queued: bool | None = None
 
@@ -62,26 +72,34 @@ class WindowMonitor(Monitor):
         self._inputs: object = None
         self._devices: Mapping[int, PodUid] = {}
         self._states: Mapping[int, PodState] = {}
+        self._read_s = -math.inf
         self._coverage = Coverage()
         self._settled_s = -math.inf
         self._upkeep_s = -math.inf
 
     async def check(self, sources: Sources) -> float:
-        """Follow the pods, and renew or end the programs' lease."""
+        """Follow the receivers, and renew or end their groups' leases."""
         if not self._has_started:
             await self._programs.remove_leftovers()
             self._has_started = True
-        desired = self._desired_or_obstacle(sources)
-        if isinstance(desired, WindowReport):
+        found = await self._receivers_or_obstacle(sources)
+        if isinstance(found, WindowReport):
             self.reset()
-            self.report = desired
+            self.report = found
             await self._programs.unload()
-        else:
-            pods = windows.batch_pods(desired)
-            is_leased = self._lease(desired, pods)  # first, because attaching can take long, or fail
-            await self._follow(sources, desired, pods)
-            self._read_pods(desired)
-            self.report = self._report(is_leased=is_leased, now_s=sources.clock.monotonic())
+            return INTERVAL_S
+        desired, receivers = found
+        now_s = sources.clock.monotonic()
+        ingress = self._traffic.measure(sources, desired, rest_of_host_bps=self._read(receivers, now_s))
+        active = self._traffic.active(desired, now_s)
+        group_of = groups(receivers, active, heavy=ingress.heavy)
+        self._lease(group_of, ingress)  # first, because attaching can take long, or fail
+        keys = self._keys
+        await self._follow(sources, desired, receivers, group_of)
+        if self._keys != keys:
+            self._lease(group_of, ingress)
+        is_active = is_lowering(group_of, active, heavy=ingress.heavy)
+        self.report = self._report(is_active=is_active, now_s=sources.clock.monotonic())
         return INTERVAL_S
 
     def fail(self, reason: str) -> None:
@@ -98,8 +116,15 @@ class WindowMonitor(Monitor):
             await self._programs.unload()
         self._programs.close()
 
-    def _desired_or_obstacle(self, sources: Sources) -> DesiredState | WindowReport:
-        """Return the desired state if the programs should run, or else the report that says why not."""
+    @property
+    def _keys(self) -> Mapping[int, PodUid]:
+        """The receivers that the programs follow now, by their keys in `nq_pods`."""
+        return {index: uid for index, uid in self._devices.items() if index in self._programs.attached}
+
+    async def _receivers_or_obstacle(
+        self, sources: Sources
+    ) -> tuple[DesiredState, Mapping[PodUid, Receiver]] | WindowReport:
+        """Return the desired state and its receivers if the programs should run, or else a report of why not."""
         # A loop has no samples while its backend writes, which must not cost the connections their entries.
         if samples := [
             context.state.base for context in sources.decisions(Direction.RX) if context.state.base
@@ -108,37 +133,83 @@ class WindowMonitor(Monitor):
         composition = sources.reconciler.enforced_composition
         loop = sources.reconciler.inputs.settings.value.loop
         if not loop.lowers_windows:
-            key = "ingressHeadroom is 0" if loop.receive_windows else "receiveWindows is false"
+            key = (
+                "receiveWindows is false"
+                if loop.receive_windows is WindowScope.NONE
+                else "ingressHeadroom is 0"
+            )
             return WindowReport(state=State.OFF, reason=f"loop.{key}")
         if composition is None or composition.desired.directions.rx.levels is None:
             return WindowReport(state=State.OFF, reason=_why_no_levels(sources))
         obstacle = find_hazard() or _QUEUE_OBSTACLES[self._is_ingress_queued]
-        has_batch_pods = any(pod.level is Level.L2 for pod in composition.desired.pods)
+        only_l2 = loop.receive_windows is WindowScope.L2
+        if not (obstacle or only_l2):
+            await self._traffic.confirm_heavy_pods(sources, composition.desired.directions.rx.total_bps or 0)
+        receivers = choose(composition.desired, self._usage.heavy.confirmed, only_l2=only_l2)
         if obstacle:
             return WindowReport(
-                state=State.UNAVAILABLE, reason=obstacle, problems=(obstacle,) * has_batch_pods
+                state=State.UNAVAILABLE, reason=obstacle, problems=(obstacle,) * bool(receivers)
             )
-        return (
-            composition.desired
-            if has_batch_pods
-            else WindowReport(state=State.STANDBY, reason="no pod is in L2")
+        if not receivers:
+            return WindowReport(state=State.STANDBY, reason=_NO_RECEIVER[loop.receive_windows])
+        return composition.desired, receivers
+
+    def _read(self, receivers: Mapping[PodUid, Receiver], now_s: float) -> float:
+        """Read the programs' counters, pass on who is held back, and return the rate of the rest of the host."""
+        keys = self._keys
+        before, seconds = self._states, now_s - self._read_s
+        self._states, self._read_s = {key: self._programs.read(key) for key in keys}, now_s
+        host_bytes = 0
+        for key, state in self._states.items():
+            old = before.get(key, PodState(0, {}))
+            if counter_increase(old.held_rounds, state.held_rounds):
+                self._usage.held_by_windows.add(keys[key])
+            if keys[key] == REST_OF_HOST_UID:
+                host_bytes += counter_increase(
+                    sum(old.treated_bytes.values()), sum(state.treated_bytes.values())
+                )
+        interval = self._usage.history.latest
+        if interval.end_s > self._coverage.at_s:
+            self._coverage = coverage.step(
+                self._coverage,
+                interval,
+                {uid: receiver for uid, receiver in receivers.items() if not receiver.is_service},
+                counters={(keys[key], key): state.treated_bytes for key, state in self._states.items()},
+            )
+        return 8 * host_bytes / seconds
+
+    def _lease(self, group_of: Mapping[PodUid, Group], ingress: Ingress) -> None:
+        """Put the receivers into their groups, and give a lease to each group that has any."""
+        followed = group_of.keys() & self._keys.values()
+        self._set_groups(group_of)
+        self._programs.lower(
+            total_bps=ingress.total_bps,
+            level_bps={
+                group: level_rate(group, {uid for uid in followed if group_of[uid] is group}, ingress)
+                for group in set(group_of.values()) - {Group.UNBOUNDED}
+            },
         )
 
-    def _lease(self, desired: DesiredState, pods: frozenset[PodUid]) -> bool:
-        """Let the programs lower windows if a service may be active, and return whether they do."""
-        ingress = desired.directions.rx
-        if not (self._headroom.bystanders.may_be_present and ingress.total_bps and ingress.levels):
-            self._programs.release()
-            return False
-        uses = self._usage.history.latest.uses.rx
-        level_bps = windows.left_for(pods, uses, total_bps=ingress.total_bps, band=ingress.levels.l2)
-        self._programs.lower(total_bps=ingress.total_bps, level_bps={Group.L2: level_bps})
-        return True
+    def _set_groups(self, group_of: Mapping[PodUid, Group]) -> None:
+        """Give every key its receiver's group, also the keys that are about to be added."""
+        self._programs.set_groups(
+            {key: group_of.get(uid, Group.UNBOUNDED) for key, uid in self._devices.items()}
+        )
 
-    async def _follow(self, sources: Sources, desired: DesiredState, pods: frozenset[PodUid]) -> None:
+    async def _follow(
+        self,
+        sources: Sources,
+        desired: DesiredState,
+        receivers: Mapping[PodUid, Receiver],
+        group_of: Mapping[PodUid, Group],
+    ) -> None:
         programs = self._programs
         now_s = sources.clock.monotonic()
-        addresses = {pod.uid: pod.addresses for pod in desired.pods if pod.uid in pods}
+        addresses = {
+            pod.uid: pod.addresses
+            for pod in desired.pods
+            if pod.addresses and pod.uid in receivers and not receivers[pod.uid].exclusion
+        }
         backends = [runner.backend for runner in sources.reconciler.backend_set.runners.values()]
         inner_devices = {
             index: device
@@ -160,8 +231,8 @@ class WindowMonitor(Monitor):
         reading = await sources.counters.devices()
         if reading is None:
             return
-        self._devices = {index: uid for uid in pods for index in reading.devices.get(uid, ())}
-        programs.set_groups(dict.fromkeys(self._devices, Group.L2))
+        self._devices = {index: uid for uid in addresses for index in reading.devices.get(uid, ())}
+        self._set_groups(group_of)
         await programs.set_inner_hooks(
             {
                 index: InnerHook(inner_devices[index], addresses[uid])
@@ -171,28 +242,7 @@ class WindowMonitor(Monitor):
         )
         await watch_and_log(programs, self._devices.keys(), origins(reading))
 
-    def _read_pods(self, desired: DesiredState) -> None:
-        """Read the programs' counters, and pass on which pods are held back."""
-        before = self._states
-        self._states = {
-            index: self._programs.read(index) for index in self._programs.attached & self._devices.keys()
-        }
-        for index, state in self._states.items():
-            if counter_increase(before[index].held_rounds if index in before else 0, state.held_rounds):
-                self._usage.held_by_windows.add(self._devices[index])
-        interval = self._usage.history.latest
-        if interval.end_s > self._coverage.at_s:
-            self._coverage = windows.step(
-                self._coverage,
-                interval,
-                [pod for pod in desired.pods if pod.level is Level.L2],
-                counters={
-                    (self._devices[index], index): state.treated_bytes
-                    for index, state in self._states.items()
-                },
-            )
-
-    def _report(self, *, is_leased: bool, now_s: float) -> WindowReport:
+    def _report(self, *, is_active: bool, now_s: float) -> WindowReport:
         pods = self._coverage.downloads
         programs = self._programs
         problems = sorted(set(programs.problems.values()))
@@ -200,13 +250,13 @@ class WindowMonitor(Monitor):
             return WindowReport(
                 state=State.UNAVAILABLE, reason=problems[0], problems=tuple(problems), pods=pods
             )
-        gap = f"some pods in L2 keep their own windows: {problems[0]}" if problems else ""
+        gap = f"some receivers keep their own windows: {problems[0]}" if problems else ""
         has_unseen = any(Treatment.UNSEEN in downloads for downloads in pods.values())
         if has_unseen and not problems and now_s >= self._settled_s:
             problems.append(_UNSEEN)
         return WindowReport(
-            state=State.ACTIVE if is_leased else State.STANDBY,
-            reason=gap if is_leased else "no service is active",
+            state=State.ACTIVE if is_active else State.STANDBY,
+            reason=gap if is_active else _NO_BYSTANDER,
             problems=tuple(problems),
             can_adopt=programs.can_adopt,
             pods=pods,

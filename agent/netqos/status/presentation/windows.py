@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from netqos.engine.usage.full_time import HOST
-from netqos.engine.windows import MEMORY_S
+from netqos.engine.windows.coverage import MEMORY_S
 from netqos.model.composed import PodView
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Level

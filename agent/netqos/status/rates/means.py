@@ -18,6 +18,7 @@ from netqos.engine.control.state import LoopPolicy
 from netqos.model.desired import Band
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.traffic import Decision, Unit
+from netqos.status.rates.full_ingress import FullIngress
 from netqos.status.rates.host_rate import HostRate
 
 BUCKET_S = 0.5
@@ -189,6 +190,7 @@ class RateLog:
         self._queued: deque[tuple[Decision, LoopPolicy, int]] = deque(maxlen=MAX_QUEUED)
         self._units: dict[Unit, _Buckets] = {}
         self._sent_bytes: Counter[tuple[Direction, Level]] = Counter()
+        self._full_ingress = FullIngress()
         self._unenforced: frozenset[Direction] = frozenset()
         self._lock = threading.RLock()
 
@@ -206,6 +208,8 @@ class RateLog:
                 buckets.add(
                     decision, policy, self._max_buckets, is_unenforced=is_unenforced, host_bps=host_bps
                 )
+                if decision.unit.direction is Direction.RX:
+                    self._full_ingress.add(decision, total_bps=policy.total_bps, host_bps=host_bps)
                 for level, bps in zip(Level, decision.rates_bps, strict=True):
                     if bps:
                         self._sent_bytes[decision.unit.direction, level] += round(
@@ -228,6 +232,12 @@ class RateLog:
         with self._lock:
             self.collect()
             return self._sent_bytes[direction, level]
+
+    def full_ingress_bytes(self) -> PerLevel[int]:
+        """Return the bytes that each level has received while the link was full."""
+        with self._lock:
+            self.collect()
+            return self._full_ingress.totals()
 
     def around(self, decision: Decision) -> Mean:
         """Return the mean of about a second that includes the decision; for the latest, of the last second."""

@@ -65,8 +65,8 @@ def test_a_job_counts_as_a_receiver_for_a_minute_after_its_burst(service_level):
     for now_s in range(1, 60):
         state = step(state, now_s, service, is_contended=False)
         assert state.has_several_receivers
-        assert state.may_be_present
         assert ("job" in state.bulk) == (now_s < 5)
+        assert state.active == {"web"} | state.bulk
     assert not step(state, 60, service, is_contended=False).has_several_receivers
 
 
@@ -79,12 +79,11 @@ def test_one_drop_makes_no_bulk_receiver_of_a_service_beside_downloads_at_their_
 
 
 @pytest.mark.parametrize("has_service", [True, False])
-def test_bursts_without_drops_keep_the_windows_low_only_for_a_service(has_service):
+def test_bursts_without_drops_make_no_bystander_of_a_job(has_service):
     receivers = dict.fromkeys(["job", "other"], Use(L2, 25, is_held_by_windows=True))
     if has_service:
         receivers["web"] = Use(L1, 1)
     state = Bystanders()
-    assert state.may_be_present
     for now_s in range(1, 20):
         state = step(state, now_s, receivers, is_contended=True)
-        assert state.may_be_present == has_service
+        assert bool(state.light) == has_service

@@ -1,0 +1,33 @@
+"""Count the ingress that arrives while the link is full, from the control loop's ticks."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from netqos.engine.control.bursts import PAUSE_S
+from netqos.engine.usage.full_time import FULL_FRACTION
+from netqos.model.levels import Level, PerLevel
+from netqos.model.traffic import Decision, Unit
+
+
+class FullIngress:
+    """Each level's running total of such bytes. L0's includes the host's unshaped traffic."""
+
+    def __init__(self) -> None:
+        self._bytes: Counter[Level] = Counter()
+        self._loads: dict[Unit, float] = {}
+
+    def add(self, decision: Decision, *, total_bps: int, host_bps: int) -> None:
+        """Add an ingress tick. Headroom counts as used."""
+        load = (sum(decision.rates_bps) + host_bps + decision.headroom_bps) / total_bps
+        earlier_load = self._loads.get(decision.unit, load)
+        self._loads[decision.unit] = load
+        # The long tick of a calm link dilutes the start of a burst. So assume that a rise came within `PAUSE_S`.
+        peak_load = load + max(0, load - earlier_load) * max(0, decision.elapsed_s / PAUSE_S - 1)
+        if peak_load >= FULL_FRACTION:
+            for level, bps in zip(Level, decision.rates_bps, strict=True):
+                self._bytes[level] += round((bps + host_bps * (level is Level.L0)) * decision.elapsed_s / 8)
+
+    def totals(self) -> PerLevel[int]:
+        """Return the bytes since the agent started."""
+        return PerLevel(*(self._bytes[level] for level in Level))

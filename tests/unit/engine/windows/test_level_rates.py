@@ -1,0 +1,50 @@
+"""What is due to each group of receivers. Rates are percentages of the total."""
+
+import pytest
+
+from netqos.engine.usage.record import Use
+from netqos.engine.windows.level_rates import Ingress, level_rate
+from netqos.model.desired import Band
+from netqos.model.levels import Level, PerLevel
+from netqos.model.windows import REST_OF_HOST_UID, Group
+
+L0, L1, L2 = Level
+BANDS = PerLevel(
+    Band(guarantee_bps=10, ceiling_bps=50),
+    Band(guarantee_bps=30, ceiling_bps=100),
+    Band(guarantee_bps=20, ceiling_bps=90),
+)
+
+
+def rate(group, *, light=(), heavy=(), latest_bps=None, host_bps=0):
+    """Return the level rate of a group whose only member has 5 now."""
+    uses = {f"light {number}": Use(*use) for number, use in enumerate(light)}
+    heavy_uses = {f"heavy {number}": Use(*use) for number, use in enumerate(heavy)}
+    uses |= heavy_uses | {"job": Use(group.level, 5), REST_OF_HOST_UID: Use(L0, host_bps)}
+    return level_rate(group, {"job"}, Ingress(100, BANDS, uses, {"job", *heavy_uses}, latest_bps))
+
+
+@pytest.mark.parametrize(("service_bps", "left_bps"), [(0, 90), (40, 60), (95, 20)])
+def test_a_group_gets_what_higher_levels_leave_within_its_band(service_bps, left_bps):
+    assert rate(Group.L2, heavy=[(L1, service_bps)]) == left_bps
+
+
+def test_a_lower_level_keeps_its_guarantee_or_all_of_its_light_traffic():
+    assert rate(Group.L1, light=[(L0, 5), (L1, 10)], heavy=[(L2, 80)]) == 65
+    assert rate(Group.L1, heavy=[(L2, 15)]) == 85
+    assert rate(Group.L1, light=[(L2, 25)]) == 75
+
+
+def test_a_heavy_rival_in_the_same_level_is_due_only_an_equal_share():
+    assert rate(Group.L1, light=[(L1, 10)], heavy=[(L1, 85)]) == 45
+    assert rate(Group.L1, heavy=[(L1, 20)]) == 80
+
+
+def test_the_rest_of_the_host_counts_as_l0_but_has_no_ceiling():
+    assert rate(Group.L2, host_bps=30, latest_bps=PerLevel(0, 0, 5)) == 70
+    assert rate(Group.L0, light=[(L1, 10)]) == 50
+    assert rate(Group.HOST, light=[(L1, 10)]) == 90
+
+
+def test_traffic_that_has_just_ended_no_longer_counts():
+    assert rate(Group.L2, heavy=[(L1, 70)], latest_bps=PerLevel(0, 15, 5)) == 85
