@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import re
+import zlib
 from functools import cache
 from pathlib import Path
 
 from testbed import debian
 
-_PACKAGES = ("aria2", "curl", "nghttp2-client", "nginx", "rclone", "restic", "rsync")
+_PACKAGES = (
+    *("aria2", "containerd", "curl", "docker-registry", "fuse3"),
+    *("nghttp2-client", "nginx", "rclone", "restic", "rsync"),
+)
 _PROGRAM_FOLDERS = ("usr/bin", "usr/sbin", "usr/lib/postgresql/*/bin")
 
 AS_NOBODY = ("unshare", "--user", "--map-user=65534", "--map-group=65534")
@@ -28,12 +32,14 @@ def unpacked() -> Path:
         )
         return debian.with_libraries([*_PACKAGES, f"postgresql-{version}", f"postgresql-client-{version}"])
 
-    return debian.cached_folder("programs", lambda scratch: debian.extract(packages(), scratch))
+    name = f"programs-{zlib.crc32(' '.join(_PACKAGES).encode()):08x}"
+    return debian.cached_folder(name, lambda scratch: debian.extract(packages(), scratch))
 
 
 def command(program: str, *arguments: object) -> list[str]:
-    """Return a command line with an empty environment, so that no proxy or other setting of the user applies."""
+    """Return a command line with its own environment, so that no proxy or other setting of the user applies."""
     root = unpacked()
     (path,) = (path for folder in _PROGRAM_FOLDERS for path in root.glob(f"{folder}/{program}"))
     libraries = ":".join(map(str, [*root.glob("lib/*-linux-gnu"), *root.glob("usr/lib/*-linux-gnu")]))
-    return ["env", "-i", f"LD_LIBRARY_PATH={libraries}", str(path), *map(str, arguments)]
+    helpers = f"{root}/bin:{root}/usr/bin:/usr/bin:/bin"  # rclone runs fusermount
+    return ["env", "-i", f"LD_LIBRARY_PATH={libraries}", f"PATH={helpers}", str(path), *map(str, arguments)]

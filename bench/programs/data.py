@@ -8,7 +8,7 @@ import shutil
 from functools import cached_property
 from pathlib import Path
 
-from bench.programs import servers
+from bench.programs import images, servers
 from bench.programs.commands import AS_NOBODY, command
 from netqos.errors import NetqosError
 from netqos.rig.node import Rig
@@ -45,6 +45,21 @@ class Data:
     def archive(self) -> Path:
         """One file of 150 MB."""
         return self._random_files("archive", 1)
+
+    @cached_property
+    def layers(self) -> Path:
+        """Three files of 50 MB. For a kubelet, containerd downloads as many layers at once."""
+        return self._random_files("layers", 3)
+
+    @cached_property
+    def registry(self) -> Path:
+        """The storage of a registry with one image, which has a layer for each of `layers`."""
+        folder = self.folder / "registry"
+        folder.mkdir()
+        files = sorted(self.layers.iterdir())
+        with Rig() as rig, servers.registry(rig.wire, folder) as address:
+            rig.wire.call(images.push, address, files)
+        return folder
 
     @cached_property
     def certificate(self) -> Path:

@@ -3,40 +3,34 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
 
-from bench.programs import servers
+from bench.programs import host_jobs, servers
 from bench.programs.commands import command
 from bench.programs.data import JOB_BYTES, Data, WrongBytes, require_same_files
 from bench.programs.services import POSTGRES, REDIS, Service
-from netqos.rig.namespaces import Namespace
+from bench.programs.transfers import Places, Transfer
 from netqos.rig.processes import run_tool
-
-
-class Transfer(NamedTuple):
-    """The command for the job's pod. `check` gets its output, and raises an error unless all bytes are right."""
-
-    command: Sequence[str]
-    check: Callable[[str], object]
 
 
 @dataclass(frozen=True, slots=True)
 class Job:
     """A job and the service beside it.
 
-    `serving` runs the job's server in a namespace, and gets an empty folder for the files that the job writes.
+    `serving` runs the job's server, and gets an empty folder for the files that the job writes.
     `max_added_ms` is the target for how much the job may raise the service's median.
+    With `server_ms`, only the job's server has that longer round trip. It then sends with BBR, as CDNs do.
     """
 
     name: str
-    serving: Callable[[Namespace, Data, Path], AbstractContextManager[Transfer]]
+    serving: Callable[[Places, Data, Path], AbstractContextManager[Transfer]]
     service: Service = REDIS
     round_trip_ms: int = 1
+    server_ms: int | None = None
     max_added_ms: float | None = None
 
     def __str__(self) -> str:
@@ -44,27 +38,27 @@ class Job:
 
 
 @contextmanager
-def _base_backup(host: Namespace, data: Data, target: Path) -> Iterator[Transfer]:
-    with servers.postgres(host, data.second_database) as url:
+def _base_backup(places: Places, data: Data, target: Path) -> Iterator[Transfer]:
+    with servers.postgres(places.server, data.second_database) as url:
         backup = command("pg_basebackup", "--checkpoint=fast", "--no-sync", "-d", url, "-D", target)
         yield Transfer(backup, lambda _: run_tool(command("pg_verifybackup", target)))
 
 
 @contextmanager
-def _restic_backup(host: Namespace, data: Data, target: Path) -> Iterator[Transfer]:
+def _restic_backup(places: Places, data: Data, target: Path) -> Iterator[Transfer]:
     repository = shutil.copytree(data.empty_repository, target / "repository")
 
     def check(_output: str) -> None:
         run_tool(data.restic(repository, "restore", "latest", f"--target={target}"))
         _require_restored(data, target)
 
-    with servers.restic(host, repository) as url:
+    with servers.restic(places.server, repository) as url:
         yield Transfer(data.restic(url, "backup", data.small_files), check)
 
 
 @contextmanager
-def _restic_restore(host: Namespace, data: Data, target: Path) -> Iterator[Transfer]:
-    with servers.restic(host, data.repository) as url:
+def _restic_restore(places: Places, data: Data, target: Path) -> Iterator[Transfer]:
+    with servers.restic(places.server, data.repository) as url:
         restore = data.restic(url, "restore", "latest", f"--target={target}")
         yield Transfer(restore, lambda _: _require_restored(data, target))
 
@@ -74,15 +68,15 @@ def _require_restored(data: Data, target: Path) -> None:
 
 
 @contextmanager
-def _rsync(host: Namespace, data: Data, target: Path) -> Iterator[Transfer]:
-    with servers.rsync(host, data.small_files) as url:
+def _rsync(places: Places, data: Data, target: Path) -> Iterator[Transfer]:
+    with servers.rsync(places.server, data.small_files) as url:
         copy = command("rsync", "--recursive", url, target)
         yield Transfer(copy, lambda _: require_same_files(data.small_files, target))
 
 
 @contextmanager
-def _http2(host: Namespace, data: Data, _target: Path) -> Iterator[Transfer]:
-    with servers.nginx(host, data.small_files, certificate=data.certificate) as url:
+def _http2(places: Places, data: Data, _target: Path) -> Iterator[Transfer]:
+    with servers.nginx(places.server, data.small_files, certificate=data.certificate) as url:
         requests = JOB_BYTES // (data.small_files / "0").stat().st_size
         load = command(
             "h2load", f"--requests={requests}", "--clients=8", "--max-concurrent-streams=16", f"{url}/0"
@@ -98,19 +92,19 @@ def require_all_responses(output: str) -> None:
 
 
 @contextmanager
-def _aria2(host: Namespace, data: Data, target: Path) -> Iterator[Transfer]:
+def _aria2(places: Places, data: Data, target: Path) -> Iterator[Transfer]:
     connections = ["--split=16", "--max-connection-per-server=16", "--min-split-size=1M"]
     options = ["--no-conf", "--file-allocation=none", "--max-overall-download-limit=25M", *connections]
-    with servers.nginx(host, data.archive) as url:
+    with servers.nginx(places.server, data.archive) as url:
         download = command("aria2c", *options, f"--dir={target}", f"{url}/0")
         yield Transfer(download, lambda _: require_same_files(data.archive, target))
 
 
 @contextmanager
-def _curl(host: Namespace, data: Data, target: Path, *, connections: int = 1) -> Iterator[Transfer]:
+def _curl(places: Places, data: Data, target: Path, *, connections: int = 1) -> Iterator[Transfer]:
     """Divide the objects among one process for each connection. `curl --parallel` nearly stops virtual time."""
     options = ["--disable", "--no-progress-meter", "--fail", "--fail-early", "--remote-name-all"]
-    with servers.nginx(host, data.objects) as url:
+    with servers.nginx(places.server, data.objects) as url:
         urls = [f"{url}/{path.name}\n" for path in data.objects.iterdir()]
         url_file = data.folder / "urls"
         url_file.write_text("".join(urls), encoding="ascii")
@@ -134,4 +128,7 @@ JOBS = (
     Job("HTTP/2", _http2),
     Job("aria2", _aria2),
     *VIRTUAL_TIME_JOBS,
+    Job("the host's pull", host_jobs.pull),
+    Job("the host's pull from 20 ms away", host_jobs.pull, server_ms=20),
+    Job("the host's mounted store", host_jobs.mounted_store),
 )

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from bench.programs import services
 from bench.programs.data import Data
 from bench.programs.jobs import Job
+from bench.programs.transfers import Places
 from bench.service.latency import total_for
 from bench.service.shapers import CAKE, Setup, shaped
 from netqos.model.levels import Level
@@ -17,7 +18,7 @@ from netqos.rig import devices
 from netqos.rig.namespaces import Namespace, scratch_folder
 from netqos.rig.node import Rig
 from netqos.testing.states import M
-from testbed.namespaces.hop_line import add_line, network_for
+from testbed.namespaces.hop_line import add_distant_server, add_line, network_for
 
 LINE_BPS = 400 * M
 UNSPLIT_CAKE = "CAKE with no-split-gso"
@@ -57,16 +58,17 @@ def measure(job: Job, shaper: str, data: Data) -> Run:
         shaper = CAKE
         setup = replace(setup, cake_options=f"{setup.cake_options} no-split-gso")
     with (
-        _node(job, data) as rig,
+        _node(job, data) as (rig, server),
         scratch_folder("job") as target,
-        job.serving(rig.wire, data, target) as transfer,
+        job.serving(Places(server, rig.node), data, target) as transfer,
         job.service.serving(rig, data) as start_clients,
     ):
+        place = rig.node if transfer.is_on_host else rig.pod(_JOB_POD)
         with shaped(rig, shaper, setup):
             stop_clients = start_clients()
             time.sleep(_ALONE_S)
             start_s = time.monotonic()
-            output = rig.pod(_JOB_POD).run(transfer.command, timeout_s=_JOB_TIMEOUT_S).stdout
+            output = place.run(transfer.command, timeout_s=_JOB_TIMEOUT_S).stdout
             end_s = time.monotonic()
             delays = stop_clients()
         transfer.check(output)
@@ -88,18 +90,23 @@ def measure_in_guest(job: Job, shaper: str, runs: int) -> list[Run]:
 
 
 @contextmanager
-def _node(job: Job, data: Data) -> Iterator[Rig]:
+def _node(job: Job, data: Data) -> Iterator[tuple[Rig, Namespace]]:
+    """Build the node, and yield it with the namespace for the job's server."""
     with Rig(pods=tuple(_SETUP.levels), network=network_for(LINE_BPS)) as rig:
         add_line(rig, LINE_BPS, delay_ms=job.round_trip_ms)
         for namespace in (rig.wire, *rig.pods.values()):
-            _use_cubic(namespace)
+            _use(namespace, "cubic")
+        server = rig.wire
+        if job.server_ms:
+            server = add_distant_server(rig, delay_ms=job.server_ms - job.round_trip_ms)
+            _use(server, "bbr")
         # `shaped` unpacks another commit's daemon into `base`. In a shared folder, it is compiled only once.
         (data.folder / "base").mkdir(exist_ok=True)
         (rig.folder / "base").symlink_to(data.folder / "base")
-        yield rig
+        yield rig, server
 
 
-def _use_cubic(namespace: Namespace) -> None:
-    """Set CUBIC on every route. The machine's default may be BBR, and a namespace may not be allowed to change it."""
+def _use(namespace: Namespace, congestion: str) -> None:
+    """Set a congestion control on every route. A namespace may not be allowed to change the machine's default."""
     routes = namespace.run(["ip", "route"]).stdout.splitlines()
-    devices.batch(namespace, [f"route change {route} congctl cubic" for route in routes])
+    devices.batch(namespace, [f"route change {route} congctl {congestion}" for route in routes])

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import signal
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from bench.programs.commands import AS_NOBODY, command
@@ -14,6 +15,8 @@ from netqos.rig.processes import CommandFailed
 from testbed.waiting import wait_until
 
 _PORT = 8000
+_REGISTRY_PORT = 5000
+"""One of the ports whose downloads `node.hostIngress: auto` shapes."""
 
 _NGINX = """
 daemon off;
@@ -37,7 +40,7 @@ def postgres(host: Namespace, folder: Path) -> Iterator[str]:
     url = f"postgresql://postgres@{host.address}:{_PORT}/postgres"
     settings = ["--unix_socket_directories=", "--fsync=off", "--autovacuum=off", "--jit=off"]
     server = command("postgres", "-D", folder, "-h", host.address, "-p", _PORT, *settings)
-    with _running(
+    with _serving(
         host, server, lambda: not host.run(command("pg_isready", "-d", url), check=False).returncode
     ):
         yield url
@@ -57,7 +60,7 @@ def nginx(host: Namespace, root: Path, *, certificate: Path | None = None) -> It
         config = scratch / "nginx.conf"
         text = _NGINX.format(scratch=scratch, temporary_paths=paths, root=root, listen=listen)
         config.write_text(text, encoding="utf-8")
-        with _running(host, command("nginx", "-e", "stderr", "-c", config), lambda: _is_listening(host)):
+        with _serving(host, command("nginx", "-e", "stderr", "-c", config), lambda: _is_listening(host)):
             yield f"{'https' if certificate else 'http'}://{host.address}:{_PORT}"
 
 
@@ -69,7 +72,7 @@ def rsync(host: Namespace, root: Path) -> Iterator[str]:
         settings = f"use chroot = no\nreverse lookup = no\nlog file = {scratch}/log\n[files]\npath = {root}\n"
         config.write_text(settings, encoding="utf-8")
         server = command("rsync", "--daemon", "--no-detach", f"--port={_PORT}", f"--config={config}")
-        with _running(host, server, lambda: _is_listening(host)):
+        with _serving(host, server, lambda: _is_listening(host)):
             yield f"rsync://{host.address}:{_PORT}/files/"
 
 
@@ -78,14 +81,47 @@ def restic(host: Namespace, repository: Path) -> Iterator[str]:
     """Serve a repository with restic's REST protocol, and yield its URL. Debian 12 has no rest-server, but rclone."""
     address = f"{host.address}:{_PORT}"
     server = command("rclone", "--config=", "serve", "restic", f"--addr={address}", repository)
-    with _running(host, server, lambda: _is_listening(host)):
+    with _serving(host, server, lambda: _is_listening(host)):
         yield f"rest:http://{address}/"
 
 
 @contextmanager
-def _running(host: Namespace, server: Sequence[str], is_ready: Callable[[], bool]) -> Iterator[None]:
+def webdav(host: Namespace, root: Path) -> Iterator[str]:
+    """Serve a folder with WebDAV, and yield its URL."""
+    address = f"{host.address}:{_PORT}"
+    server = command("rclone", "--config=", "serve", "webdav", "--read-only", f"--addr={address}", root)
+    with _serving(host, server, lambda: _is_listening(host)):
+        yield f"http://{address}/"
+
+
+@contextmanager
+def registry(host: Namespace, storage: Path) -> Iterator[str]:
+    """Run a registry for container images without TLS, and yield its address and port."""
+    address = f"{host.address}:{_REGISTRY_PORT}"
+    settings = {
+        "version": "0.1",
+        "storage": {"filesystem": {"rootdirectory": str(storage)}},
+        "http": {"addr": address, "relativeurls": True},
+    }
+    with scratch_folder("registry") as scratch:
+        config = scratch / "registry.json"
+        config.write_text(json.dumps(settings), encoding="utf-8")
+        server = command("docker-registry", "serve", config)
+        with _serving(host, server, lambda: _is_listening(host, _REGISTRY_PORT)):
+            yield address
+
+
+def _serving(
+    host: Namespace, server: Sequence[str], is_ready: Callable[[], bool]
+) -> AbstractContextManager[None]:
+    return running(host, [*AS_NOBODY, *server], is_ready)
+
+
+@contextmanager
+def running(host: Namespace, server: Sequence[str], is_ready: Callable[[], bool]) -> Iterator[None]:
+    """Run a program for the length of a block. Raises `CommandFailed` with its output if it ends before it is ready."""
     with tempfile.TemporaryFile("w+") as log:
-        process = host.popen([*AS_NOBODY, *server], stdout=log, stderr=log)
+        process = host.popen(server, stdout=log, stderr=log)
         try:
             wait_until(lambda: process.poll() is not None or is_ready())
             if process.returncode is not None:
@@ -99,5 +135,5 @@ def _running(host: Namespace, server: Sequence[str], is_ready: Callable[[], bool
             process.wait(timeout=30)
 
 
-def _is_listening(host: Namespace) -> bool:
-    return bool(host.run(["ss", "--no-header", "--tcp", "--listening", "sport", str(_PORT)]).stdout)
+def _is_listening(host: Namespace, port: int = _PORT) -> bool:
+    return bool(host.run(["ss", "--no-header", "--tcp", "--listening", "sport", str(port)]).stdout)

@@ -52,6 +52,21 @@ def add_line(rig: Rig, rate_bps: int, *, delay_ms: int = 0, queue_ms: int = _QUE
         _divert(hop, _TAP, f"redirect dev {devices.NEAR}")
 
 
+def add_distant_server(rig: Rig, *, delay_ms: int) -> Namespace:
+    """Add a host behind the wire, whose round trip is longer by `delay_ms`.
+
+    The packets to that host are delayed, so that its bursts reach the line as they were sent.
+    """
+    server = rig.add_distant_peer()
+    if find("netem").is_present:
+        rig.wire.run(f"tc qdisc add dev wire2 root netem delay {delay_ms}ms limit 100000".split())
+    else:
+        _start_relay(rig.wire, delay_ms / 1000)
+        _divert(rig.wire, "wire2", f"redirect dev {_TAP}", hook="egress", match="indev wire0")
+        _divert(rig.wire, _TAP, "redirect dev wire2")
+    return server
+
+
 def limit_hop(hop: Namespace, rate_bps: int, *, queue_ms: int = _QUEUE_MS) -> None:
     """Limit both directions. The bucket holds 1 ms more than `set_bottleneck`'s, so that a late timer costs no rate."""
     burst_bytes = devices.BURST_BYTES + rate_bps // 8000
@@ -67,11 +82,10 @@ def set_path_mtu(rig: Rig, mtu: int) -> None:
         devices.batch(namespace, [f"link set {link['ifname']} mtu {mtu}" for link in links])
 
 
-def _divert(hop: Namespace, device: str, mirred: str) -> None:
+def _divert(hop: Namespace, device: str, mirred: str, *, hook: str = "ingress", match: str = "") -> None:
     hop.run(f"tc qdisc add dev {device} clsact".split())
-    hop.run(
-        f"tc filter add dev {device} ingress protocol all u32 match u32 0 0 action mirred egress {mirred}".split()
-    )
+    rule = f"protocol all u32 match u32 0 0 {match} action mirred egress {mirred}"
+    hop.run(f"tc filter add dev {device} {hook} {rule}".split())
 
 
 def _start_relay(hop: Namespace, delay_s: float) -> None:
