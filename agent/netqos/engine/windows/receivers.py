@@ -35,12 +35,19 @@ class Receiver(NamedTuple):
     is_service: bool = False
 
 
-def choose(desired: DesiredState, heavy: Set[PodUid], *, only_l2: bool) -> dict[PodUid, Receiver]:
-    """Return the receivers. A pod in L1 or L0 is one only if it is `heavy`, or on the host's network."""
+def choose(
+    desired: DesiredState, heavy: Set[PodUid], *, only_l2: bool, has_unshaped_pulls: bool = False
+) -> dict[PodUid, Receiver]:
+    """Return the receivers. A pod in L1 or L0 is one only if it is `heavy`, or on the host's network.
+
+    With `has_unshaped_pulls`, `node.hostIngress` is `auto` and gives the host's downloads no class on this node.
+    """
     if desired.directions.rx.levels is None:
         return {}
     host_level = downloads_level(desired)
-    has_host = host_level is not None and not only_l2
+    # The process behind a tun device may carry the pods' traffic over TCP, which would then be bounded twice.
+    may_carry_pods = any(tunnel.kind == "tun" for tunnel in desired.tunnels)
+    has_host = (host_level is not None or has_unshaped_pulls) and not (only_l2 or may_carry_pods)
     receivers = {}
     for pod in desired.pods:
         is_on_host = not pod.addresses
@@ -51,8 +58,9 @@ def choose(desired: DesiredState, heavy: Set[PodUid], *, only_l2: bool) -> dict[
             receivers[pod.uid] = Receiver(
                 pod.level, Treatment.HOST if pod.host_network else _rule_exclusion(pod)
             )
-    if host_level is not None and has_host:
-        receivers[DOWNLOADS_UID] = Receiver(host_level)
+    if has_host:
+        if host_level is not None:
+            receivers[DOWNLOADS_UID] = Receiver(host_level)
         receivers[REST_OF_HOST_UID] = Receiver(Level.L0)
     elif host_level is Level.L2:
         receivers[DOWNLOADS_UID] = Receiver(host_level, Treatment.HOST)

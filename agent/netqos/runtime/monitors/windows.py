@@ -10,11 +10,13 @@ from typing import Final
 from netqos.backend import EnteringPods
 from netqos.engine.windows import coverage
 from netqos.engine.windows.coverage import Coverage
+from netqos.engine.windows.host_owners import host_owners
 from netqos.engine.windows.level_rates import Ingress, level_rate
 from netqos.engine.windows.receivers import Receiver, choose, groups, is_lowering
 from netqos.host.evidence.origins import origins
 from netqos.host.windows.hazards import find_hazard
-from netqos.host.windows.programs import InnerHook, PodState, WindowPrograms
+from netqos.host.windows.programs import InnerHook, PodState
+from netqos.host.windows.uplinks import NodeWindowPrograms, link_headers
 from netqos.linux.reader import READ_ERRORS
 from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
@@ -53,14 +55,14 @@ _QUEUE_OBSTACLES: Final = {
 
 
 class WindowMonitor(Monitor):
-    """Runs `WindowPrograms`. Unless the agent enforces levels on ingress, nothing of them stays in the kernel."""
+    """Runs `NodeWindowPrograms`. Unless the agent enforces levels on ingress, nothing of them stays in the kernel."""
 
     def __init__(
         self, monotonic: Callable[[], float], usage: UsageMonitor, headroom: HeadroomMonitor
     ) -> None:
         """Read the receivers' traffic from both monitors, and report the throttled pods to `usage`."""
         super().__init__()
-        self._programs = WindowPrograms(monotonic)
+        self._programs = NodeWindowPrograms(monotonic)
         self._usage = usage
         self._traffic = WindowTraffic(usage, headroom)
         self._has_started = False
@@ -145,7 +147,12 @@ class WindowMonitor(Monitor):
         only_l2 = loop.receive_windows is WindowScope.L2
         if not (obstacle or only_l2):
             await self._traffic.confirm_heavy_pods(sources, composition.desired.directions.rx.total_bps or 0)
-        receivers = choose(composition.desired, self._usage.heavy.confirmed, only_l2=only_l2)
+        receivers = choose(
+            composition.desired,
+            self._usage.heavy.confirmed,
+            only_l2=only_l2,
+            has_unshaped_pulls=bool(composition.pulls_obstacle),
+        )
         if obstacle:
             return WindowReport(
                 state=State.UNAVAILABLE, reason=obstacle, problems=(obstacle,) * bool(receivers)
@@ -217,7 +224,9 @@ class WindowMonitor(Monitor):
             if isinstance(backend, EnteringPods)
             for index, device in backend.inner_devices().items()
         }
-        inputs = ([uplink.index for uplink in desired.uplinks], addresses, inner_devices)
+        owners = host_owners(desired, receivers)
+        programs.make_room(now_s)
+        inputs = ([uplink.index for uplink in desired.uplinks], addresses, inner_devices, owners)
         if inputs != self._inputs:
             self._inputs = inputs
             self._settled_s = now_s + SETTLING_S
@@ -232,6 +241,7 @@ class WindowMonitor(Monitor):
         if reading is None:
             return
         self._devices = {index: uid for uid in addresses for index in reading.devices.get(uid, ())}
+        self._devices |= programs.set_host(owners, link_headers(reading))
         self._set_groups(group_of)
         await programs.set_inner_hooks(
             {
