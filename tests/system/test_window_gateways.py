@@ -12,6 +12,7 @@ import pytest
 from netqos.linux.bpf import kernel_version
 from netqos.rig.networks import UPLINK, Network
 from netqos.rig.node import Rig
+from testbed.checks.keep_alives import count_keep_alives
 from testbed.namespaces.checked_download import checked_download
 from tests.system.window_node import (
     CHART_RIGHTS,
@@ -32,14 +33,6 @@ MASQUERADE = """
 table inet gateway {
     chain out {
         type nat hook postrouting priority srcnat; oifname wire2 masquerade
-    }
-}
-"""
-COUNT_LARGEST_WINDOWS = """
-table inet seen {
-    counter largest {}
-    chain in {
-        type filter hook input priority filter; tcp flags == ack tcp window 65535 counter name largest
     }
 }
 """
@@ -105,6 +98,6 @@ def test_the_keep_alive_reaches_the_sender_and_leaves_its_window_low(backend, ho
         node(backend, hook, network=Network(hop=True, masquerade=True)) as (rig, _daemon),
         lowered_download(rig) as download,
     ):
-        rig.wire.run(["nft", "-f", "-"], text=COUNT_LARGEST_WINDOWS)
+        keep_alives = count_keep_alives(rig.wire)
         assert download.window_after(4 << 20) < LOW_BYTES
-        assert "packets 1 " in rig.wire.run(["nft", "list", "counter", "inet", "seen", "largest"]).stdout
+        assert keep_alives() == 1

@@ -24,6 +24,7 @@ from netqos.rig.networks import NETWORKS, NODE, OUTSIDE, SECOND_WIRE, SERVICES, 
 from netqos.rig.node import Rig
 from testbed.bpf.node import ifindex
 from testbed.bpf.programs import M
+from testbed.checks.keep_alives import count_keep_alives
 from testbed.namespaces.cgroup_sockets import InCgroup
 from testbed.namespaces.checked_download import checked_download
 from testbed.waiting import pause, wait_until
@@ -181,6 +182,19 @@ def test_a_running_connection_follows_a_change_of_its_receiver(node, rig):
         node.follow()
         assert download.window_after() < LOW_BYTES
         assert node.count("nq_owners") == len(HOST)
+
+
+@pytest.mark.kernel("nft")
+@pytest.mark.parametrize("hook", [pytest.param("tcx", marks=pytest.mark.kernel("tcx")), "clsact"])
+def test_a_keep_alive_for_gateways_leaves_the_connection_with_its_receiver(node, rig):
+    job = rig.host_pods["job"].cgroup
+    node.follow(HOST | owners_of(job.stat().st_ino, pulls="job", others="job"))
+    with node.download(source=InCgroup(rig, job)) as download:
+        assert download.window_after() < LOW_BYTES
+        keep_alives = count_keep_alives(rig.wire)
+        assert download.window_after(4 << 20) < LOW_BYTES
+        assert keep_alives() == 1
+    assert node.received("rest") == 0
 
 
 def test_a_slow_connection_is_left_alone_until_it_has_once_been_fast(node):
