@@ -172,7 +172,7 @@ loop:
   leave: 85%                             # and ends after staying below this one
   hold: 1s                               # for this long
   ingressHeadroom: 20%                   # the most ingress left unused to keep services fast beside downloads
-  receiveWindows: true                   # slow the TCP downloads of L2 at their senders
+  receiveWindows: true                   # slow heavy TCP downloads at their senders; l2: only those of L2's pods
 
 # The API server as a source.
 kubernetes:

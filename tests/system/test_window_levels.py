@@ -17,6 +17,7 @@ from tests.system.window_node import (
     lowered_download,
     node,
     on_both,
+    windows_of,
 )
 
 pytestmark = pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "bridge")
@@ -62,13 +63,15 @@ def test_a_job_stays_bounded_beside_a_pod_that_receives_much(neighbour):
 def test_the_lasting_connection_of_a_heavy_pod_above_l2_is_adopted(backend, level):
     levels = dict.fromkeys(LEVELS, level)
     with (
-        node(backend, "clsact", levels=levels, rights=CHART_RIGHTS) as (rig, _),
+        node(backend, "clsact", levels=levels, rights=CHART_RIGHTS) as (rig, daemon),
         checked_download(rig.pod("job"), rig.wire, rig.wire.address) as download,
     ):
         pause(2)
         assert not has_programs(rig, "job")
         wait_until(lambda: download.window_after() < LOW_BYTES)
         assert not has_programs(rig, "service")
+        wait_until(lambda: download.window_after() and (windows_of(daemon) or {}).get("bounded_share"))
+        assert windows_of(daemon, "service") is None
 
 
 @on_both

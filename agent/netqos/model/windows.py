@@ -85,13 +85,16 @@ class WindowReport:
 
     While the state is active, the reason is empty unless some pods lack the programs.
     `problems` says why the windows of some or all pods cannot be lowered. With `can_adopt`, the programs can read
-    the sockets of running connections.
+    the sockets of running connections. `receivers` has all whose downloads are measured, also the idle ones. With
+    `only_l2`, a setting keeps the windows to the pods of L2.
     """
 
     state: State = State.STANDBY
     reason: str = "the agent is starting"
     problems: tuple[str, ...] = ()
     can_adopt: bool = False
+    only_l2: bool = False
+    receivers: frozenset[PodUid] = frozenset()
     pods: Mapping[PodUid, Downloads] = field(default_factory=dict)
 
     @property

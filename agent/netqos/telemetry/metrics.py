@@ -94,7 +94,7 @@ METRICS: tuple[Metric, ...] = (
     ),
     _gauge(
         "receive_windows_bounded_ratio",
-        "The part of L2's recent downloads that receive windows bound; 0 without any.",
+        "The part of the recent downloads of L2, heavy pods and the host that receive windows bound; 0 without any.",
     ),
     _gauge(
         "path_bits_per_second",

@@ -114,6 +114,10 @@ def pulled(view, seconds, level=Level.L1):
     return replace(view, enforced_minutes={Direction.TX: QUIET, RX: minutes}, usage=usage)
 
 
+def missing_the_host(treatment):
+    return WindowReport(state=State.STANDBY, pods={DOWNLOADS_UID: {treatment: 900 * M * MEMORY_S / 8}})
+
+
 def with_findings(view, *findings):
     return replace(view, findings=findings)
 
@@ -200,10 +204,16 @@ CASES = {
         ["allowance-exceeded"],
     ),
     "the host in L2": (
-        replace(pulled(quiet(), 60, Level.L2), windows=WindowReport(state=State.STANDBY)),
+        replace(pulled(quiet(), 60, Level.L2), windows=missing_the_host(Treatment.HOST)),
         "priority",
         "lower-level",
-        ["receive windows miss a large download of the host"],
+        ["receive windows miss a large download of the host", "node.hostIngress"],
+    ),
+    "a pull that windows miss": (
+        replace(pulled(quiet(), 2), windows=missing_the_host(Treatment.OPTIONS)),
+        "no-priority",
+        "shared-with-host",
+        ["receive windows miss a large download of the host", "SACK"],
     ),
     "crowded earlier": (
         with_findings(quiet(), CROWDED),

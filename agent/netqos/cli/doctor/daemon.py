@@ -39,7 +39,7 @@ from netqos.sources.environment import is_in_cluster, resolve_kubernetes_auto
 ASSUMED_BPS = 1_000_000_000
 
 _MOSTLY_COVERED: Final = 0.9
-"""Below this share of L2's downloads, the check of the receive windows has a hint."""
+"""Below this share of the downloads, the check of the receive windows has a hint."""
 
 
 def configuration(given: str | None) -> tuple[list[Check], Settings]:
@@ -127,13 +127,15 @@ def receive_windows(client: StatusClient) -> list[Check]:
     with contextlib.suppress(Problem, KeyError, TypeError):  # `daemon` reports these
         if problems := client.get("/v1/node")["window_problems"]:
             return [
-                ok("receive windows", f"some or all pods in L2 keep their own windows: {problem}", hint)
+                ok("receive windows", f"some or all downloads keep their own windows: {problem}", hint)
                 for problem in problems
             ]
         if windows := client.get("/v1/status")["receive_windows"]:
             is_partial = windows["bounded_share"] is not None and windows["bounded_share"] < _MOSTLY_COVERED
             next_step = (
-                "`netqosctl explain POD` says why a pod's downloads are left alone" if is_partial else ""
+                "`netqosctl explain POD` or `netqosctl explain host:downloads` says why downloads are left alone"
+                if is_partial
+                else ""
             )
             return [ok("receive windows", node_windows_text(windows), next_step)]
     return []

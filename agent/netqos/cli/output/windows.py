@@ -1,4 +1,4 @@
-"""Print the receive windows of the node and of a pod."""
+"""Print the receive windows of the node, of a pod and of the host."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ def node_windows_text(windows: Json) -> str:
     """Say whether windows are active on the node, or why not."""
     if windows["reason"]:
         return f"{windows['state']}: {windows['reason']}"
+    state = f"{windows['state']} only for pods in L2" if windows.get("only_l2", True) else windows["state"]
     if windows["bounded_share"] is None:
-        return f"{windows['state']}; no download in L2 has been measured lately"
-    return f"{windows['state']}; they cover {windows['bounded_share']:.0%} of L2's downloads"
+        return f"{state}; no download has been measured lately"
+    return f"{state}; they cover {windows['bounded_share']:.0%} of the downloads"
 
 
 def show_node_windows(screen: Screen, windows: Json | None) -> None:
@@ -22,17 +23,24 @@ def show_node_windows(screen: Screen, windows: Json | None) -> None:
 
 
 def show_pod_windows(screen: Screen, windows: Json | None, *, shows_all: bool) -> None:
-    """Print how much of an L2 pod's download is bounded, and why the rest is left alone."""
+    """Print how much of a receiver's download is bounded, and why the rest is left alone."""
     if not windows:
         return
     if windows["node"]["state"] in {"off", "unavailable"}:
         screen.line()
         screen.prose("receive windows ", node_windows_text(windows["node"]), hang=2)
-    elif windows["bounded_share"] is not None:
-        screen.line()
-        screen.prose(f"receive windows cover {windows['bounded_share']:.0%} of its recent download", hang=2)
-        for part in windows["left_alone"]:
-            screen.prose(f"  {part['share']:.0%} is left alone: {part['text']}", hang=4)
+        return
+    if windows["bounded_share"] is not None:
+        _show_coverage(screen, windows, "its recent download")
     elif shows_all:
         screen.line()
-        screen.prose("receive windows have nothing to do, because this pod has not downloaded lately", hang=2)
+        screen.prose("receive windows have nothing to do, because it has not downloaded lately", hang=2)
+    if unshaped := windows.get("unshaped"):
+        _show_coverage(screen, unshaped, "the host's unshaped ingress")
+
+
+def _show_coverage(screen: Screen, coverage: Json, subject: str) -> None:
+    screen.line()
+    screen.prose(f"receive windows cover {coverage['bounded_share']:.0%} of {subject}", hang=2)
+    for part in coverage["left_alone"]:
+        screen.prose(f"  {part['share']:.0%} is left alone: {part['text']}", hang=4)

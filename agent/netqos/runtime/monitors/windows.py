@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import math
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Final
 
 from netqos.backend import EnteringPods
@@ -81,18 +82,20 @@ class WindowMonitor(Monitor):
 
     async def check(self, sources: Sources) -> float:
         """Follow the receivers, and renew or end their groups' leases."""
+        only_l2 = sources.reconciler.inputs.settings.value.loop.receive_windows is WindowScope.L2
         if not self._has_started:
             await self._programs.remove_leftovers()
             self._has_started = True
-        found = await self._receivers_or_obstacle(sources)
+        found = await self._receivers_or_obstacle(sources, only_l2=only_l2)
         if isinstance(found, WindowReport):
             self.reset()
-            self.report = found
+            self.report = replace(found, only_l2=only_l2)
             await self._programs.unload()
             return INTERVAL_S
         desired, receivers = found
         now_s = sources.clock.monotonic()
-        ingress = self._traffic.measure(sources, desired, rest_of_host_bps=self._read(receivers, now_s))
+        measured = {uid: receiver for uid, receiver in receivers.items() if not receiver.is_service}
+        ingress = self._traffic.measure(sources, desired, rest_of_host_bps=self._read(measured, now_s))
         active = self._traffic.active(desired, now_s)
         group_of = groups(receivers, active, heavy=ingress.heavy)
         self._lease(group_of, ingress)  # first, because attaching can take long, or fail
@@ -101,7 +104,8 @@ class WindowMonitor(Monitor):
         if self._keys != keys:
             self._lease(group_of, ingress)
         is_active = is_lowering(group_of, active, heavy=ingress.heavy)
-        self.report = self._report(is_active=is_active, now_s=sources.clock.monotonic())
+        report = self._report(is_active=is_active, now_s=sources.clock.monotonic())
+        self.report = replace(report, only_l2=only_l2, receivers=frozenset(measured))
         return INTERVAL_S
 
     def fail(self, reason: str) -> None:
@@ -124,7 +128,7 @@ class WindowMonitor(Monitor):
         return {index: uid for index, uid in self._devices.items() if index in self._programs.attached}
 
     async def _receivers_or_obstacle(
-        self, sources: Sources
+        self, sources: Sources, *, only_l2: bool
     ) -> tuple[DesiredState, Mapping[PodUid, Receiver]] | WindowReport:
         """Return the desired state and its receivers if the programs should run, or else a report of why not."""
         # A loop has no samples while its backend writes, which must not cost the connections their entries.
@@ -144,7 +148,6 @@ class WindowMonitor(Monitor):
         if composition is None or composition.desired.directions.rx.levels is None:
             return WindowReport(state=State.OFF, reason=_why_no_levels(sources))
         obstacle = find_hazard() or _QUEUE_OBSTACLES[self._is_ingress_queued]
-        only_l2 = loop.receive_windows is WindowScope.L2
         if not (obstacle or only_l2):
             await self._traffic.confirm_heavy_pods(sources, composition.desired.directions.rx.total_bps or 0)
         receivers = choose(
@@ -155,7 +158,10 @@ class WindowMonitor(Monitor):
         )
         if obstacle:
             return WindowReport(
-                state=State.UNAVAILABLE, reason=obstacle, problems=(obstacle,) * bool(receivers)
+                state=State.UNAVAILABLE,
+                reason=obstacle,
+                problems=(obstacle,) * bool(receivers),
+                receivers=frozenset(receivers),
             )
         if not receivers:
             return WindowReport(state=State.STANDBY, reason=_NO_RECEIVER[loop.receive_windows])
@@ -180,7 +186,7 @@ class WindowMonitor(Monitor):
             self._coverage = coverage.step(
                 self._coverage,
                 interval,
-                {uid: receiver for uid, receiver in receivers.items() if not receiver.is_service},
+                receivers,
                 counters={(keys[key], key): state.treated_bytes for key, state in self._states.items()},
             )
         return 8 * host_bytes / seconds

@@ -242,8 +242,7 @@ def _shaped(view: AgentView, direction: Direction, full: FullTime) -> Answer:
         message = SHARED_WITH_HOST
     elif moved := _busiest_pods(view, _moved_to_l2(view, user_bytes)):
         message = f"services have had priority since {_names(moved)} moved to L2"
-    has_l2 = reason is Reason.LOWER_LEVEL or any(user.level is Level.L2 for user in user_bytes)
-    if direction is Direction.RX and has_l2 and (missed := _missed_downloads(view)):
+    if direction is Direction.RX and (missed := _missed_downloads(view)):
         hint = "if a service is slow, see docs/windows.md for the downloads that windows leave alone"
         return Answer(reason, f"{message}, but {missed}", hint)
     return Answer(reason, message)
@@ -261,11 +260,7 @@ def _missed_downloads(view: AgentView) -> str:
     """Name the downloads that are shaped, but whose bursts can still queue before they reach the node."""
     assert view.composition is not None
     total_bps = view.composition.desired.directions.rx.total_bps or 0
-    host = view.usage.latest.uses.rx.get(DOWNLOADS_UID)
-    host_bps = host.rate_bps if host and host.level is Level.L2 else 0
-    return windows.missed_downloads(
-        view.windows, view.composition.pods, total_bps=total_bps, host_bps=host_bps
-    )
+    return windows.missed_downloads(view.windows, view.composition.pods, total_bps=total_bps)
 
 
 def _rivals(

@@ -85,7 +85,7 @@ from netqos.status.schema.pods import (
     PodWire,
     RuleWire,
 )
-from netqos.status.schema.windows import LeftAloneWire, NodeWindowsWire, PodWindowsWire
+from netqos.status.schema.windows import LeftAloneWire, NodeWindowsWire, PodWindowsWire, UnshapedWindowsWire
 
 __all__ = [
     "API",
@@ -152,6 +152,7 @@ __all__ = [
     "SourceWire",
     "StatusWire",
     "T",
+    "UnshapedWindowsWire",
     "UplinkPathWire",
     "UplinkWire",
     "WhyWire",

@@ -203,7 +203,7 @@ class NodeWire:
     """The node's desired state. Until every source has synced, `complete` is false and changes may be deferred.
 
     `counting_programs` has the ids of the BPF programs with which the daemon verifies the pods' traffic or lowers
-    their receive windows. `window_problems` says why it cannot lower those of some pods in L2.
+    their receive windows. `window_problems` says why it cannot lower those of some receivers.
     """
 
     node: str

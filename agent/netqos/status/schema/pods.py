@@ -183,7 +183,7 @@ class ExplainWire:
 
     `now` gives its level's current allocation, for the directions in which the level is enforced for this pod.
     `summary` begins with the node's `protection`, and then says what holds the pod back now, and what to change.
-    `receive_windows` is null unless the pod is in L2.
+    `receive_windows` is null above L2, except for a heavy receiver or the host that windows may cover.
     """
 
     pod: PodWire

@@ -7,16 +7,18 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeWindowsWire:
-    """Whether the node lowers the receive windows of L2's pods.
+    """Whether the node lowers receive windows.
 
-    `state` is `active`, `standby`, `off` or `unavailable`, and `reason` says why it is not `active`, or why some pods
-    are left out although it is.
-    `bounded_share` is the part of L2's recent downloads that windows bound, or null without any.
+    `state` is `active`, `standby`, `off` or `unavailable`, and `reason` says why it is not `active`, or why some
+    receivers are left out although it is.
+    `bounded_share` is the part of the recent downloads that windows bound, or null without any. It covers the pods in
+    L2, the heavy receivers in L1 and L0, and the host. With `only_l2`, the setting `loop.receiveWindows` is `l2`.
     """
 
     state: str
     reason: str
     bounded_share: float | None
+    only_l2: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,12 +35,22 @@ class LeftAloneWire:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PodWindowsWire:
-    """How much of an L2 pod's recent downloads windows bound. `bounded_share` is null if it has none.
+class UnshapedWindowsWire:
+    """How much of the host's recent unshaped ingress windows bound. `left_alone` has the rest, largest first."""
 
-    `left_alone` has the rest, largest first. `node` is the state of the node's windows.
+    bounded_share: float
+    left_alone: list[LeftAloneWire]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PodWindowsWire:
+    """How much of a pod's recent downloads windows bound. `bounded_share` is null if it has none.
+
+    `left_alone` has the rest, largest first. `node` is the state of the node's windows. `unshaped` is set only for
+    `host:downloads`, and only if the host has lately received much outside that class.
     """
 
     bounded_share: float | None
     left_alone: list[LeftAloneWire]
     node: NodeWindowsWire
+    unshaped: UnshapedWindowsWire | None
