@@ -4,6 +4,7 @@ Only the conntrack of a kernel before Linux 6.1 resets any, so tests/vm runs thi
 """
 
 import contextlib
+import itertools
 import json
 import socket
 
@@ -83,10 +84,11 @@ def test_a_strict_gateway_passes_a_late_packet_of_a_lowered_connection():
         resets = resets_from(gateway)
         assert (resets > 0) == (kernel_version() < (6, 1))
 
+        daemon.configure(daemon.settings | {"node": daemon.settings["node"] | {"hostIngress": "auto"}})
         daemon.start(timeout_s=120)
-        for address in addresses:
-            expect_low_window(job, server, address)
-            assert download_with_late_packet(job, server, address, LATE_BYTES) < LOW_BYTES
+        for receiver, address in itertools.product((job, rig.node), addresses):
+            expect_low_window(receiver, server, address)
+            assert download_with_late_packet(receiver, server, address, LATE_BYTES) < LOW_BYTES
         assert resets_from(gateway) == resets
 
 
