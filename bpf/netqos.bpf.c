@@ -118,7 +118,8 @@ VERIFIED_ONCE int classify_egress(struct __sk_buff *skb, __u32 tag, __u32 uplink
 		if (was_shaped_in_clear(skb, &headers))
 			return SLOT_NONE;
 		slot = slot_of_untagged(skb, uplink, &headers);
-		if (tracks_any_flows(uplink) && !ONCE(skb->ingress_ifindex))
+		/* A keep-alive of the window programs has no socket, and must not cost its connection the slot. */
+		if (tracks_any_flows(uplink) && !ONCE(skb->ingress_ifindex) && (skb->sk || headers.protocol != IPPROTO_TCP))
 			slot = learn_flow(skb, uplink, &headers, slot);
 		tag = noted_rule(skb, &headers, slot) ?: egress_tag(skb, &headers, slot);
 	}

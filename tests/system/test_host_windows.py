@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from netqos.model.host_ingress import THIN_BURST_BYTES
 from netqos.model.levels import Level
 from netqos.rig.daemon import netqosctl, workload
 from netqos.rig.networks import NETWORKS, NODE, OUTSIDE, SECOND_WIRE, WIRE, Network
@@ -94,6 +95,23 @@ def test_a_pull_and_a_volume_are_bounded_and_nothing_takes_the_programs_for_fore
         daemon.configure(daemon.settings | {"loop": {"receiveWindows": False}})
         wait_until(lambda: is_left_alone(rig, port=NFS) and "netqos_count" not in uplinks_filters(rig))
         assert complaints <= doctors_complaints(rig, daemon)
+
+
+@on_both
+def test_a_bounded_pull_stays_in_its_class_although_its_keep_alives_have_no_socket(backend):
+    """A connection that the backend forgets gets a new thin burst. There is a keep-alive for every 4 MB."""
+    payload_bytes = 20_000_000
+    with host_node(backend) as (rig, daemon):
+        daemon.start(timeout_s=120)
+        expect_bounded(rig, port=PULL)
+        with checked_download(rig.node, rig.wire, rig.wire.address, port=PULL) as pull:
+            assert pull.window_after() < LOW_BYTES
+            pause(1)  # the daemon caches its counters
+            before = shaped_bytes(daemon)
+            assert pull.window_after(payload_bytes) < LOW_BYTES
+            wait_until(
+                lambda: shaped_bytes(daemon) - before > payload_bytes * 1514 / 1448 - 2 * THIN_BURST_BYTES
+            )
 
 
 def test_host_ingress_off_leaves_the_hosts_connections_alone():

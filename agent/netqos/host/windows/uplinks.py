@@ -41,7 +41,7 @@ def link_headers(reading: DeviceReading) -> dict[int, int]:
     return {
         index: _ETHERNET_HEADER_BYTES if len(link.mac) == _ETHERNET_ADDRESS else 0
         for index, link in reading.links.items()
-        if index in reading.uplinks
+        if (index in reading.uplinks and link.kind != "ipoib")  # its header differs between the hooks
         or (link.kind in _TUNNEL_KINDS and link.is_up and origin_of.get(index) is Origin.UPLINK)
     }
 
