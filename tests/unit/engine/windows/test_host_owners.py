@@ -11,7 +11,7 @@ from netqos.model.host_receivers import ANY_CGROUP, Service
 from netqos.model.inputs import Tunnel
 from netqos.model.levels import Level
 from netqos.model.windows import REST_OF_HOST_UID
-from tests.unit.engine.windows.test_receivers import node, pod
+from tests.unit.engine.windows.nodes import node, pod
 
 L0, L1, L2 = Level
 CGROUP = 7
