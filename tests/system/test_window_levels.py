@@ -52,9 +52,8 @@ def test_a_job_stays_bounded_beside_a_pod_that_receives_much(neighbour):
     ):
         daemon.service.kill()
         windows_for(download, 10)  # until the service's light traffic is forgotten
-        wait_until(
-            lambda: download.window_after(300_000) < LOW_BYTES and state(daemon) == "active", timeout_s=20
-        )
+        assert {download.window_after(300_000) and state(daemon) for _ in range(20)} == {"active"}
+        wait_until(lambda: download.window_after(300_000) < LOW_BYTES)
 
 
 @on_both

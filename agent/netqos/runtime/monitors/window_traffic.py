@@ -23,13 +23,15 @@ class WindowTraffic:
 
     def __init__(self, usage: UsageMonitor, headroom: HeadroomMonitor) -> None:
         """`usage` has the rates and the heavy receivers, and `headroom` the receivers that are active."""
+        self.awaits_reading = False
+        """Whether the next reading may name or confirm a heavy receiver in L1 or L0."""
         self._usage = usage
         self._headroom = headroom
         self._samples: dict[Unit, UnitSample] = {}
         self._host_active_s: dict[PodUid, float] = {}
 
     async def confirm_heavy_pods(self, sources: Sources, total_bps: int) -> None:
-        """Read the pods' counters early, if that may name or confirm a heavy receiver in L1 or L0."""
+        """Read the pods' counters early if a decision waits for them."""
         heavy = self._usage.heavy
         uses = self._usage.history.latest.uses.rx
         above_l2 = {uid for uid in heavy.within(0) if uid in uses and uses[uid].level is not Level.L2}
@@ -38,7 +40,8 @@ class WindowTraffic:
         is_unexplained = (
             l0_bytes + l1_bytes > l2_bytes and not above_l2 and host_bps < HEAVY_SHARE * total_bps
         )
-        if is_unexplained or above_l2 - heavy.confirmed:
+        self.awaits_reading = is_unexplained or bool(above_l2 - heavy.confirmed)
+        if self.awaits_reading:
             await self._usage.refresh(sources, URGENT_READING_S)
 
     def measure(self, sources: Sources, desired: DesiredState, *, rest_of_host_bps: float) -> Ingress:

@@ -31,7 +31,8 @@ from netqos.runtime.monitors.headroom import HeadroomMonitor
 from netqos.runtime.monitors.usage import UsageMonitor
 from netqos.runtime.monitors.window_traffic import WindowTraffic
 
-INTERVAL_S: Final = 0.5
+INTERVAL_S, URGENT_INTERVAL_S = 0.5, 0.25
+"""The pause between two checks, normally and while a pod may be about to get the programs."""
 
 SETTLING_S: Final = 5.0
 """Devices are looked up in each check for this long after the pods or uplinks change, because they may appear later."""
@@ -86,12 +87,13 @@ class WindowMonitor(Monitor):
         if not self._has_started:
             await self._programs.remove_leftovers()
             self._has_started = True
+        self._traffic.awaits_reading = False
         found = await self._receivers_or_obstacle(sources, only_l2=only_l2)
         if isinstance(found, WindowReport):
             self.reset()
             self.report = replace(found, only_l2=only_l2)
             await self._programs.unload()
-            return INTERVAL_S
+            return self._pause_s
         desired, receivers = found
         now_s = sources.clock.monotonic()
         measured = {uid: receiver for uid, receiver in receivers.items() if not receiver.is_service}
@@ -106,7 +108,7 @@ class WindowMonitor(Monitor):
         is_active = is_lowering(group_of, active, heavy=ingress.heavy)
         report = self._report(is_active=is_active, now_s=sources.clock.monotonic())
         self.report = replace(report, only_l2=only_l2, receivers=frozenset(measured))
-        return INTERVAL_S
+        return self._pause_s
 
     def fail(self, reason: str) -> None:
         """End the lease, and report why."""
@@ -121,6 +123,10 @@ class WindowMonitor(Monitor):
         with contextlib.suppress(*READ_ERRORS):
             await self._programs.unload()
         self._programs.close()
+
+    @property
+    def _pause_s(self) -> float:
+        return URGENT_INTERVAL_S if self._traffic.awaits_reading else INTERVAL_S
 
     @property
     def _keys(self) -> Mapping[int, PodUid]:
