@@ -116,3 +116,24 @@ def test_the_setting_l2_takes_the_programs_from_l1_and_leaves_those_of_l2():
         download.window_after()
         assert min(windows_for(download, 4)) > LOW_BYTES
         expect_low_window(rig.pod("other"), rig.wire, rig.wire.address)
+
+
+@pytest.mark.kernel("nft-egress", "nft-socket")
+@pytest.mark.parametrize("port", [443, 2049], ids=["a pull", "a volume"])
+def test_the_hosts_download_is_bounded_from_its_start_and_only_beside_a_service(port):
+    with node() as (rig, daemon):
+        daemon.configure(daemon.settings | {"node": daemon.settings["node"] | {"hostIngress": "auto"}})
+        expect_low_window(rig.node, rig.wire, rig.wire.address, port=port)
+        pause(7)  # until that download is forgotten
+        with checked_download(rig.node, rig.wire, rig.wire.address, port=port) as download:
+            assert download.window_after(700_000) < LOW_BYTES
+
+            def is_explained():
+                download.window_after()
+                windows = daemon.client.get("/v1/explain/host:downloads")["receive_windows"]
+                coverage = windows if port == 443 else windows["unshaped"]
+                return coverage and (coverage["bounded_share"] or 0) > 0.8
+
+            wait_until(is_explained)
+            daemon.service.kill()
+            wait_until(lambda: download.window_after() > 5 * LOW_BYTES and state(daemon) == "standby")
