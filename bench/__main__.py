@@ -32,6 +32,7 @@ from bench.cluster.quota import cluster_quota, cluster_refusals
 from bench.cluster.reviews import cluster_reviews
 from bench.cluster.scale import cluster_scale
 from bench.compare import command as comparison
+from bench.downloads.cases import downloads
 from bench.guarantees import bottleneck_picture
 from bench.guarantees.bbr import bbr
 from bench.guarantees.bottleneck import bottleneck
@@ -78,6 +79,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "service": service,
     "rack": rack,
     "windows": windows,
+    "downloads": downloads,
     "programs": programs,
     "scenarios": scenarios,
     "onset": onset,
@@ -130,6 +132,7 @@ LONG = frozenset(
         "bbr",
         "bottleneck",
         "burst",
+        "downloads",
         "dry-run",
         "harm",
         "kube-outage",
@@ -149,6 +152,7 @@ WITH_CASES = (
     "bbr",
     "bottleneck",
     "burst",
+    "downloads",
     "ebpf-guarantee",
     "edge-cost",
     "harm",
@@ -261,7 +265,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="COMMIT",
         type=_commit,
         help="a commit to run beside the working tree: its ebpf in service, "
-        "and its daemon in rack, edge-cost, status-cost (default there: the last release), "
+        "and its daemon in rack, downloads, edge-cost, status-cost (default there: the last release), "
         "windows (default there: windows off), programs (default there: 0.8.0) and loop-cost (default there: 0.4.0)",
     )
     parser.add_argument(

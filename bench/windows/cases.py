@@ -12,6 +12,7 @@ from netqos.testing.states import M
 from testbed.namespaces.batch_jobs import Job
 from testbed.namespaces.rack_lines import CLOUD, POLICED, RACK, RACK_1G, Line
 
+IMPAIRED_PORT = 8000
 _TWO_DOWNLOADS = transfers(Job(2))
 
 
@@ -34,7 +35,7 @@ class Case:
     """Jobs beside a service. With `restarts`, the agent restarts after the jobs have connected.
 
     A case that `is_quiet` runs no job, and times single fetches of each pod instead. With windows, a job may take
-    `slower_percent` longer.
+    `slower_percent` longer. `impairment` has netem's options for the packets from the server at `IMPAIRED_PORT`.
     """
 
     name: str
@@ -46,6 +47,7 @@ class Case:
     is_real_time: bool = False
     has_busy_cpus: bool = False
     slower_percent: int = 10
+    impairment: str = ""
 
     def __str__(self) -> str:
         return self.name
@@ -73,6 +75,28 @@ SERIAL_FETCHES = tuple(
     )
     for ms in (1, 4)
 )
+SWAPS = tuple(Case(f"job: swaps of {size} MB", (Pod(jobs.swaps(size * M)),)) for size in (1, 4))
+JITTER = tuple(
+    Case(
+        f"path: 0 to 8 ms of jitter, {congestion}",
+        (Pod(transfers(Job(2, congestion, port=IMPAIRED_PORT))),),
+        _LINE_400M,
+        impairment="delay 4ms 4ms",
+    )
+    for congestion in ("cubic", "bbr")
+)
+LOSS = Case(
+    "path: BBR with 2% loss",
+    (Pod(transfers(Job(1, "bbr", port=IMPAIRED_PORT))),),
+    replace(_LINE_400M, rate_bps=100 * M),
+    impairment="loss 2%",
+)
+PAUSING_READERS = tuple(
+    Case(
+        f"job: a reader in {level.name} that pauses for 30 ms", (Pod(jobs.pausing_reader, level),), _LINE_400M
+    )
+    for level in (Level.L1,)
+)
 
 CASES = (
     Case("line: rack at 1G"),
@@ -83,6 +107,8 @@ CASES = (
     *(Case(f"path: all at {ms} ms", (Pod(delay_ms=ms),) * 4) for ms in (30, 80)),
     *(Case(f"path: two at {ms} ms", _among_plain(*[Pod(delay_ms=ms)] * 2)) for ms in (30, 80)),
     GROWING_PATH,
+    *JITTER,
+    LOSS,
     Case("path: a pod's own uploads", _among_plain(Pod(transfers(Job(2), Job(8, is_upload=True))))),
     Case("connections: one beside 200", (_SINGLE, Pod(transfers(Job(200))))),
     Case("connections: 1,000 wake up", (Pod(jobs.waking_pool),) * 2),
@@ -98,6 +124,8 @@ CASES = (
     DEAF_SENDER,
     MISREAD_SCALE,
     *SERIAL_FETCHES,
+    *SWAPS,
+    *PAUSING_READERS,
     Case(
         "job: two workers whose server pauses",
         (Pod(jobs.workers_with_a_slow_server),),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 
@@ -113,6 +114,24 @@ def workers_with_a_slow_server(rig: Rig, pod: str) -> Iterator[None]:
     """Fetch objects over two connections, from a server that answers after 20 ms."""
     with serial_fetches(rig, pod, server_pause_s=0.02), serial_fetches(rig, pod, server_pause_s=0.02):
         yield
+
+
+def swaps(message_bytes: int) -> Work:
+    """Return the work of an all-reduce: both ends send a message at once, and begin again when they have the other's."""
+    return partial(_swaps, message_bytes)
+
+
+def _swaps(message_bytes: int, rig: Rig, pod: str) -> AbstractContextManager[object]:
+    def swap(connection: socket.socket) -> None:
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        message = bytes(message_bytes)
+        with ThreadPoolExecutor(1) as sender:
+            while True:
+                sending = sender.submit(connection.sendall, message)
+                connection.recv(message_bytes, socket.MSG_WAITALL)
+                sending.result()
+
+    return _one_connection(rig, pod, swap, swap)
 
 
 @contextmanager

@@ -15,7 +15,7 @@ import psutil
 from bench.scenarios.agent import shaping
 from bench.scenarios.model import BusyService, Scenario, Transfer
 from bench.service.latency import total_for
-from bench.windows.cases import Case
+from bench.windows.cases import IMPAIRED_PORT, Case
 from netqos.model.levels import Direction
 from netqos.model.traffic import wire_bytes
 from netqos.rig.namespaces import Namespace
@@ -24,7 +24,7 @@ from netqos.rig.processes import Call
 from testbed import releases
 from testbed.namespaces import open_loop
 from testbed.namespaces.hop_line import add_line, network_for
-from testbed.namespaces.rack_lines import add_rack_line, set_distances
+from testbed.namespaces.rack_lines import add_rack_line, set_distances, set_path
 
 _FETCH_SIZES = (100_000, 1_000_000, 100_000_000)
 _SERVICE = "service"
@@ -63,6 +63,8 @@ def measure(
             add_line(rig, case.line.rate_bps)
         else:
             add_rack_line(rig, case.line)
+        if case.impairment:
+            set_path(rig, IMPAIRED_PORT, from_server=case.impairment)
         env = releases.unpack(commit, rig.folder / "base") if commit else None
         loop = {} if has_windows else {"receiveWindows": False}
         with shaping(rig, scenario, backend, env=env, loop=loop) as daemon, _busy_cpus(rig, case):

@@ -6,12 +6,14 @@ No payload is copied, so that hundreds of flows leave the CPU to the shaper, als
 import contextlib
 import itertools
 import math
+import mmap
 import os
 import sched
 import select
 import socket
 import struct
 import time
+from random import Random
 from typing import NamedTuple
 
 from netqos.rig.processes import Call
@@ -29,6 +31,7 @@ class Job(NamedTuple):
 
     `port` is the sender's, which needs a single sender. With `every_s`, the job works in bursts: its connections begin
     only at the multiples of that time on the monotonic clock.
+    With a `seed`, the objects' sizes vary by half. A job that `is_lasting` asks for its next object on the same connection.
     """
 
     flows: int
@@ -37,6 +40,8 @@ class Job(NamedTuple):
     is_upload: bool = False
     port: int = 0
     every_s: float = 0
+    seed: int | None = None
+    is_lasting: bool = False
 
     def next_burst_s(self, now_s):
         return math.ceil(now_s / self.every_s) * self.every_s
@@ -51,11 +56,15 @@ def batch_job(job, pods, peer):
 
 @contextlib.contextmanager
 def batch_jobs(jobs, peer, *, max_flow_bps=1_000_000_000):
-    """Run several pairs of a job and its pods in one process, which can feed each flow with `max_flow_bps`."""
+    """Run several pairs of a job and its pods in one process, which can feed each flow with `max_flow_bps`.
+
+    Provide a function that returns the bytes which all receivers have read.
+    """
+    received_bytes = memoryview(mmap.mmap(-1, 8)).cast("Q")
     pause_s = min(_PAUSE_S, 8 * _CHUNK_BYTES / max_flow_bps)
-    call = Call(lambda: _Transfers(jobs, peer).run(pause_s))
+    call = Call(lambda: _Transfers(jobs, peer, received_bytes).run(pause_s))
     try:
-        yield
+        yield lambda: received_bytes[0]
     finally:
         call.kill()
 
@@ -63,7 +72,11 @@ def batch_jobs(jobs, peer, *, max_flow_bps=1_000_000_000):
 class _Transfers:
     """Both ends of all connections. The receiver connects, and the sender starts once it has accepted."""
 
-    def __init__(self, jobs, peer):
+    def __init__(self, jobs, peer, received_bytes):
+        self._received_bytes = received_bytes
+        self._sizes = {job: _object_sizes(job) for job, _pods in jobs}
+        self._unread_bytes = {}
+        """What is left of the current object, by the receiver's address and port."""
         self._poll = select.epoll()
         self._handlers = {}
         self._connects = sched.scheduler()
@@ -104,15 +117,23 @@ class _Transfers:
         return listener.getsockname()
 
     def _serve(self, connection, job):
-        left_bytes = job.object_bytes or _ENDLESS_BYTES
+        left_bytes = 0
 
         def send():
             nonlocal left_bytes
+            if not left_bytes:
+                if job.is_lasting:
+                    connection.recv(1)
+                    self._poll.modify(connection, select.EPOLLOUT)
+                left_bytes = self._unread_bytes[connection.getpeername()] = next(self._sizes[job])
             while left_bytes:
                 left_bytes -= os.sendfile(connection.fileno(), self._source, 0, min(left_bytes, _CHUNK_BYTES))
-            connection.close()
+            if job.is_lasting:
+                self._poll.modify(connection, select.EPOLLIN)
+            else:
+                connection.close()
 
-        self._watch(connection, select.EPOLLOUT, send)
+        self._watch(connection, select.EPOLLIN if job.is_lasting else select.EPOLLOUT, send)
 
     def _connect_when_due(self, receiver, address, job):
         if job.every_s:
@@ -127,9 +148,30 @@ class _Transfers:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
 
         def receive():
-            if not connection.recv_into(self._sink, 0, socket.MSG_TRUNC):
+            new_bytes = connection.recv_into(self._sink, 0, socket.MSG_TRUNC)
+            self._received_bytes[0] += new_bytes
+            if not new_bytes:
                 connection.close()
                 self._connect_when_due(receiver, address, job)
+            elif job.is_lasting:
+                self._unread_bytes[connection.getsockname()] -= new_bytes
+                if not self._unread_bytes[connection.getsockname()]:
+                    connection.send(b"?")
 
-        self._watch(connection, select.EPOLLIN, receive)
+        def ask_first():
+            connection.send(b"?")
+            self._handlers[connection.fileno()] = receive
+            self._poll.modify(connection, select.EPOLLIN)
+
+        if job.is_lasting:
+            self._watch(connection, select.EPOLLOUT, ask_first)
+        else:
+            self._watch(connection, select.EPOLLIN, receive)
         connection.connect_ex(address)
+
+
+def _object_sizes(job):
+    random = Random(job.seed)
+    while True:
+        factor = 1 if job.seed is None else random.uniform(0.5, 1.5)
+        yield round(factor * (job.object_bytes or _ENDLESS_BYTES))

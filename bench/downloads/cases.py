@@ -1,0 +1,87 @@
+"""The downloads, their targets, and the report."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from itertools import product
+from statistics import median
+from typing import NamedTuple
+
+from bench.downloads.running import Load, measure
+from bench.harness.figures import Figure, at_most, number
+from bench.harness.options import Options, say
+from bench.service.shapers import BACKENDS, ONE_TIN, STOCK, at_commit
+from netqos.model.levels import Level
+from netqos.testing.states import G, M
+from testbed.namespaces.batch_jobs import Job
+from testbed.namespaces.rack_lines import RACK
+from testbed.vm.calls import in_virtual_time
+
+_HTTPS, _NFS = 443, 2049
+_RACK_5G = replace(RACK, rate_bps=5 * G, round_trip_us=150, buffer_bytes=1_200_000)
+_at_5g = partial(Load, line=_RACK_5G, gathers=True, measured_s=2.0)
+
+
+def _job(flows: int, megabytes: int, congestion: str = "cubic", port: int = _HTTPS) -> Job:
+    return Job(flows, congestion, object_bytes=megabytes * M, port=port)
+
+
+PULL = Load("an image pull", _job(3, 30))
+DISTANT_PULL = Load("a pull from 20 ms, BBR", _job(3, 30, "bbr"), delay_ms=20)
+VOLUME = Load("a volume's reads", _job(2, 1, port=_NFS))
+POD_IN_L1 = Load("a pod in L1", _job(16, 8), Level.L1)
+DISTANT_JOB = Load("a pod in L2, 20 ms, BBR", _job(16, 8, "bbr"), Level.L2, delay_ms=20)
+
+TARGETS_MS = {
+    PULL: 1.2,
+    DISTANT_PULL: 3,
+    VOLUME: 2,
+    POD_IN_L1: 2,
+    DISTANT_JOB: 3,
+    Load("a pod in L2, 20 ms, CUBIC", _job(16, 8), Level.L2, delay_ms=20): 3,
+    Load("a pod in L2, 80 ms, BBR", _job(16, 8, "bbr"), Level.L2, delay_ms=80, measured_s=5.0): 22,
+    _at_5g("5G: an image pull", _job(3, 100)): 4,
+    _at_5g("5G: a pod in L1", _job(64, 8), Level.L1): 3.4,
+    _at_5g("5G: a pod in L2, 20 ms, BBR", _job(32, 16, "bbr"), Level.L2, delay_ms=20): 25,
+}
+"""The targets for the service's p99 under netqos, with new and with lasting connections."""
+
+
+class Case(NamedTuple):
+    """A load, the shaper that it runs under, and netqos's target."""
+
+    load: Load
+    shaper: str
+    target_ms: float
+
+    def __str__(self) -> str:
+        return f"{self.load}, {self.shaper}"
+
+
+def cases(options: Options) -> list[Case]:
+    """Return the cases that the options select."""
+    shapers = [STOCK, ONE_TIN, *BACKENDS]
+    if options.base:
+        shapers += [at_commit(shaper, options.base) for shaper in BACKENDS]
+    return options.chosen(
+        Case(replace(load, job=load.job._replace(is_lasting=is_lasting)), shaper, target_ms)
+        for (load, target_ms), is_lasting, shaper in product(TARGETS_MS.items(), (False, True), shapers)
+    )
+
+
+def downloads(options: Options) -> list[Figure]:
+    """Measure each case in virtual time. A figure is the median of `--runs` seeds."""
+    chosen = cases(options)
+    results = in_virtual_time(
+        [partial(measure, case.load, case.shaper, seeds=options.runs) for case in chosen]
+    )
+    figures = []
+    for case, runs in zip(chosen, results, strict=True):
+        p99s_ms, percents = zip(*runs, strict=True)
+        say(f"{case}: p99 {number(median(p99s_ms))} ms, the job has {number(median(percents))}%")
+        target = at_most(case.target_ms) if case.shaper in BACKENDS else None
+        figure = partial(Figure, bench="downloads")
+        figures.append(figure(what=f"{case}: the service's p99", unit="ms", runs=p99s_ms, target=target))
+        figures.append(figure(what=f"{case}: the job's part of the line", unit="%", runs=percents))
+    return figures
