@@ -17,7 +17,6 @@
 #include "windows/handshake.h"
 #include "windows/host.h"
 #include "windows/offer.h"
-#include "windows/waits.h"
 
 /* A shorter packet, such as a request or an ACK, does not make its connection active. */
 #define MIN_DATA_BYTES 500
@@ -52,8 +51,8 @@ static __always_inline bool find_pod(const struct segment *segment, struct downl
 /* Check whether a packet of the pod, other than a SYN, ends its connection's entry. */
 static __always_inline bool ends_entry(const struct tcphdr *tcp, const struct connection *connection)
 {
-	/* The entry may have been added after the peer's FIN. If more data arrives, the connection is adopted again. */
-	if (tcp->rst || (tcp->fin && connection->is_adopted))
+	/* The peer may never close its end. If it goes on sending instead, the connection is adopted again. */
+	if (tcp->rst || tcp->fin)
 		return true;
 	/* A CNI lets the handshake pass the host-side device, but not the data. No round would ever raise this bound. */
 	if (connection->stage == ESTABLISHED && !connection->exclusion)
@@ -76,10 +75,8 @@ static __always_inline void follow_ack(struct __sk_buff *skb, struct segment *se
 		connection->exclusion = IGNORED;
 		return;
 	}
-	time_ack(skb, segment, connection);
-	note_ack(segment, download->pod, connection);
 	note_own_packet(segment, connection);
-	write_window(skb, segment, bpf_htons(offer(download, segment)));
+	write_window(skb, segment, bpf_htons(offer(skb, segment, download)));
 	send_keep_alive(skb, segment, connection);
 }
 
@@ -107,7 +104,7 @@ static __always_inline void from_pod(struct __sk_buff *skb, struct segment *segm
 		forget(segment, download.pod, connection);
 	else if (tcp->ack && connection->stage == ESTABLISHED)
 		follow_ack(skb, segment, &download);
-	else if (tcp->ack && !tcp->fin)
+	else if (tcp->ack)
 		adopt(skb, segment, connection);
 }
 
@@ -148,8 +145,10 @@ static __always_inline enum treatment follow_arrival(struct __sk_buff *skb, stru
 	if (!connection)
 		return follow_unknown(segment, download->pod);
 	download->connection = connection;
-	if (connection->stage != ESTABLISHED || ahead(end_of(segment), connection->received_end) > 0)
+	segment->is_repeated = ahead(end_of(segment), connection->received_end) <= 0;
+	if (connection->stage != ESTABLISHED || !segment->is_repeated)
 		connection->received_end = end_of(segment);
+	connection->peers_ack = bpf_ntohl(segment->tcp.ack_seq);
 	if (!follow_peer(segment, connection)) {
 		treatment = treatment_of(download, segment->now);
 		forget(segment, download->pod, connection);
@@ -162,15 +161,12 @@ static __always_inline enum treatment follow_arrival(struct __sk_buff *skb, stru
 	connection->segment_bytes =
 		max(connection->segment_bytes, min(skb->gso_size ?: segment->payload_bytes, connection->max_segment_bytes));
 	if (segment->payload_bytes)
-		time_data(skb, segment, connection);
+		follow_data(skb, segment, download);
 	note_peers_packet(segment, connection);
 	count_for_keep_alive(segment, connection);
 	treatment = treatment_of(download, segment->now);
-	if (treatment == BOUNDED && (segment->tcp.syn || skb->len >= MIN_DATA_BYTES)) {
+	if (treatment == BOUNDED && (segment->tcp.syn || skb->len >= MIN_DATA_BYTES))
 		count_active(&download->pod->connections, &connection->counted_in);
-		note_arrival(segment, download->pod, connection);
-		advance_round(download, segment->wire_bytes, segment->now);
-	}
 	return treatment;
 }
 
@@ -203,12 +199,10 @@ static __always_inline void from_node(struct segment *segment)
 	pod = bpf_map_lookup_elem(&nq_pods, &segment->key.device);
 	if (!pod)
 		return;
-	if (connection->stage == ESTABLISHED) {
-		note_return_from_ifb(segment, pod, connection);
+	if (connection->stage == ESTABLISHED)
 		note_delivery(segment, connection);
-	} else if (connection->stage == POD_OPENED) {
+	else if (connection->stage == POD_OPENED)
 		forget(segment, pod, connection);
-	}
 }
 
 /* Check whether this hook sees a packet from an uplink for the first time.

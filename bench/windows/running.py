@@ -65,6 +65,8 @@ def measure(
             add_rack_line(rig, case.line)
         if case.impairment:
             set_path(rig, IMPAIRED_PORT, from_server=case.impairment)
+        if "loss" in case.impairment:  # netem would drop whole GSO packets
+            rig.wire.run(["ip", "link", "set", "wire0", "gso_max_segs", "1"])
         env = releases.unpack(commit, rig.folder / "base") if commit else None
         loop = {} if has_windows else {"receiveWindows": False}
         with shaping(rig, scenario, backend, env=env, loop=loop) as daemon, _busy_cpus(rig, case):

@@ -76,11 +76,11 @@ static __always_inline void adopt(struct __sk_buff *skb, struct segment *segment
 		connection->exclusion = OPTIONS;
 	connection->scale = scale;
 	connection->ack = ack;
+	connection->peers_ack = bpf_ntohl(segment->tcp.seq);
 	connection->edge = ack + (field << scale);
 	connection->max_segment_bytes = socket->advmss;
 	connection->segment_bytes = max(min(socket->advmss, socket->rx_opt.mss_clamp), DEFAULT_SEGMENT_BYTES);
 	connection->round_trip = socket->rtt_min.s[0].v;
-	connection->is_adopted = true;
 	ONCE(connection->stage) = ESTABLISHED;
 }
 #endif

@@ -20,13 +20,6 @@ static __always_inline void leave(struct census *census, __u32 counted_in)
 	census->previous -= counted_in + 1 == census->epoch;
 }
 
-static __always_inline void add_to_tally(struct tally *tally, __u32 period, __u32 bytes)
-{
-	if (tally->period != period)
-		*tally = (struct tally){ .period = period };
-	tally->bytes += bytes;
-}
-
 /* Another CPU may just have begun the epoch after this one. */
 static __always_inline bool is_behind(const struct census *census, __u32 epoch)
 {
@@ -57,16 +50,20 @@ static __always_inline void count_arrival(struct level *level, struct pod *pod, 
 	__u32 epoch = now >> EPOCH_SHIFT;
 
 	__sync_fetch_and_add(&level->bytes, bytes);
-	__sync_fetch_and_add(&pod->round.bytes, bytes);
+	__sync_fetch_and_add(&pod->bytes, bytes);
 	if (is_behind(&level->pods, epoch)) {
 		level->most_in_last_epoch = level->most_in_epoch;
 		level->most_in_epoch = 0;
 	}
+	if (is_behind(&pod->connections, epoch)) {
+		pod->in_last_epoch = pod->in_epoch;
+		pod->in_epoch = 0;
+	}
 	drop_inactive(&level->pods, epoch);
 	drop_inactive(&pod->connections, epoch);
-	add_to_tally(&pod->in_epoch, epoch, bytes);
-	level->most_in_epoch = max(level->most_in_epoch, pod->in_epoch.bytes);
-	if (pod->in_epoch.bytes >= ACTIVE_POD_BYTES)
+	pod->in_epoch += bytes;
+	level->most_in_epoch = max(level->most_in_epoch, pod->in_epoch);
+	if (pod->in_epoch >= ACTIVE_POD_BYTES)
 		count_active(&level->pods, &pod->counted_in);
 }
 

@@ -14,13 +14,21 @@ struct download {
 
 static __always_inline __u64 flight_time(const struct download *download)
 {
-	return (__u64)download->connection->round_trip + download->settings->queue_time + download->pod->extra_time;
+	return (__u64)download->connection->round_trip + download->settings->queue_time + max(download->connection->extra_time, 0);
 }
 
-/* Return the connection's equal part of its pod's bound, in bytes. */
-static __always_inline __u64 allowed_window(const struct download *download)
+/* Return the connection's equal part of what arrives at `rate` in `time`, in bytes. */
+static __always_inline __u64 part_of(const struct download *download, __u64 rate, __u64 time)
 {
-	__u64 bound = download->settings->total_rate * flight_time(download) / MILLISECOND / active(&download->level->pods);
+	return rate * time / MILLISECOND / active(&download->level->pods) / active(&download->pod->connections);
+}
 
-	return max(bound / active(&download->pod->connections), MIN_SEGMENTS * download->connection->segment_bytes);
+static __always_inline __u64 path_bytes(const struct download *download)
+{
+	return part_of(download, download->settings->level_rate, download->connection->round_trip);
+}
+
+static __always_inline __u64 queue_bytes(const struct download *download)
+{
+	return part_of(download, download->settings->total_rate, flight_time(download) - download->connection->round_trip);
 }

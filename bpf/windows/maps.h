@@ -48,28 +48,17 @@ struct census {
 	__s32 current, previous; /* by the epoch of their latest data */
 };
 
-/* The bytes that have arrived in one epoch or round. */
-struct tally {
-	__u32 period, bytes;
-};
-
 /* All of a group's receivers together. */
 struct level {
 	__u64 bytes;
 	struct census pods;
 	__u32 most_in_epoch, most_in_last_epoch; /* the bytes of the fastest pod */
-};
-
-/* What has arrived for a pod since `began`. */
-struct round {
-	__u64 began, level_bytes_before;
-	__u64 bytes, bounded_bytes;
-	__u64 byte_waits;     /* the sum of each byte's wait on the node */
-	__u64 byte_ack_waits; /* and of its wait for the pod's ACK */
+	__s64 credit;                            /* offer.h */
+	__u64 credited_at;
 };
 
 /* Whether a download is bounded, or why it is left alone. `Treatment` in agent/netqos/model/windows.py explains each. */
-enum treatment { BOUNDED, NO_SERVICE, NOT_TCP, UNKNOWN_SCALE, TABLE_FULL, DISTANT, OPTIONS, IGNORED, STALLED, TREATMENTS };
+enum treatment { BOUNDED, NO_SERVICE, NOT_TCP, UNKNOWN_SCALE, TABLE_FULL, OPTIONS, IGNORED, STALLED, TREATMENTS };
 
 /* A pod, by the ifindex of its host-side device. The agent writes `has_ingress_qdisc` and `group`, and reads the next two. */
 struct pod {
@@ -78,12 +67,10 @@ struct pod {
 	__u64 held_rounds; /* in which the pod took all that was due to it */
 	__u64 treated_bytes[TREATMENTS];
 	__s64 entries; /* added to nq_connections, less those that the programs have deleted */
-	struct round round;
+	__u64 bytes, bounded_bytes;
 	struct census connections;
 	__u32 counted_in;
-	__u32 extra_time;
-	__u32 starved_time, steps, trusted_turnaround, trusted_flight_time; /* bound.h */
-	struct tally in_epoch;
+	__u32 in_epoch, in_last_epoch; /* its bytes */
 };
 
 struct path_key {
@@ -111,6 +98,16 @@ enum stage {
 	ESTABLISHED,
 };
 
+/* cycle.h */
+struct cycle {
+	__u32 began, first_sequence;
+	__u32 wait; /* of its first packet, in the backend's queue */
+	__u32 ack_sent, edge_before_ack, backlog;
+	__be32 ack_timestamp;
+	__u32 level_bytes_before, pod_bytes_before, bounded_bytes_before;
+	__u32 had_room; /* the sender was not waiting for the window */
+};
+
 /* The agent reads `stage` and `seen`. */
 struct connection {
 	/* For `ack`, `edge` and `window`. Without CAP_PERFMON, the verifier accepts it only as the first field. */
@@ -120,29 +117,26 @@ struct connection {
 	__u32 first_sequence; /* the pod's, after its SYN */
 	__u32 ack, edge;      /* the highest ACK and the highest right edge that the pod's packets have carried */
 	__u32 received_end;   /* of the highest data that the programs have seen arrive */
+	__u32 peers_ack;
+	__u32 delivered;      /* the highest sequence number that the pod has acknowledged, with SACK too */
 	__u32 window;         /* in bytes */
 	__u32 round_trip;     /* the shortest */
 	__u32 counted_in;
-	struct tally in_round;
 	__u16 segment_bytes;     /* of the peer's packets */
 	__u16 max_segment_bytes; /* that the pod accepts */
 	__u8 scale;
 	__u8 exclusion; /* the treatment that leaves it alone for good, or BOUNDED */
-	bool is_accepted, is_adopted;
+	bool is_accepted;
+	bool is_at_bound;
 	bool is_lowered; /* the pod's latest packet has offered less than its socket */
 
 	/* gateways.h */
-	__u32 peers_ack;
 	__s32 keep_alive_bytes; /* received; each keep-alive takes its interval off */
 
-	/* waits.h */
-	__u32 timed_sequence, timed_since, untimed_bytes, last_arrival;
-
-	/* turnaround.h */
-	__u32 ack_sent, edge_before_ack;
-	__u32 turnaround, shortest_in_round, shortest_in_last_round;
-	__be32 ack_timestamp;
-	bool has_awaited_ack; /* the latest turnaround is known to be a round trip */
+	/* cycle.h and bound.h */
+	__s32 extra_time;
+	__u32 last_arrival, turnaround;
+	struct cycle cycle;
 
 	/* stalls.h */
 	__u32 silent_since, flight_bytes, last_flight_bytes;
@@ -166,6 +160,12 @@ struct timestamps {
 	__be32 header, value, echo;
 };
 
+/* The start of the SACK option, which follows them with the same padding. Its first block has the latest data. */
+struct sack {
+	__u8 padding[2], kind, length;
+	__be32 start, end;
+};
+
 /* The packet in hand. It is kept off the stack, because without CAP_PERFMON the verifier of Linux 6.1 refuses a narrow
  * write to a stack slot after a wide one. The agent loads no program on a kernel where two packets can share it.
  */
@@ -174,9 +174,11 @@ struct segment {
 	__u32 entry_device, tcp_offset, payload_offset, payload_bytes;
 	__u32 wire_bytes, wait; /* of a packet to the pod; the wait is what the ebpf backend has given it */
 	__u32 treatment;
+	bool is_repeated; /* the programs have already seen its data */
 	struct connection_key key;
 	struct tcphdr tcp;
 	struct timestamps timestamps;
+	struct sack sack;
 	struct ip_buffers ip;
 	struct options options;
 	struct path_key path_key;

@@ -9,7 +9,7 @@
 #define MAX_OPTIONS 12
 #define TIMESTAMPS_HEADER 0x0101080a
 
-enum option { END, NO_OPERATION, SEGMENT_SIZE, SCALE, SACK_PERMITTED, MD5 = 19, AUTHENTICATION = 29, MULTIPATH = 30 };
+enum option { END, NO_OPERATION, SEGMENT_SIZE, SCALE, SACK_PERMITTED, SACK, MD5 = 19, AUTHENTICATION = 29, MULTIPATH = 30 };
 
 enum direction { FROM_POD, TO_POD };
 
@@ -53,6 +53,20 @@ static __always_inline bool read_timestamps(struct __sk_buff *skb, struct segmen
 	return offset + sizeof(segment->timestamps) <= segment->payload_offset &&
 	       !bpf_skb_load_bytes(skb, offset, &segment->timestamps, sizeof(segment->timestamps)) &&
 	       segment->timestamps.header == bpf_htonl(TIMESTAMPS_HEADER);
+}
+
+/* Return the end of the latest data that the segment acknowledges. */
+static __always_inline __u32 acknowledged_end(struct __sk_buff *skb, struct segment *segment)
+{
+	struct sack *sack = &segment->sack;
+	__u32 offset = segment->tcp_offset + sizeof(struct tcphdr);
+	__u32 ack = bpf_ntohl(segment->tcp.ack_seq);
+
+	if (read_timestamps(skb, segment))
+		offset += sizeof(segment->timestamps);
+	if (offset + sizeof(*sack) > segment->payload_offset || bpf_skb_load_bytes(skb, offset, sack, sizeof(*sack)))
+		return ack;
+	return sack->kind == SACK ? ack + max(ahead(bpf_ntohl(sack->end), ack), 0) : ack;
 }
 
 /* Read the option at `offset`, and move past it. One that cannot be read leaves `offset` as it is. */

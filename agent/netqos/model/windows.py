@@ -46,7 +46,6 @@ class Treatment(enum.Enum):
     UNKNOWN_SCALE = "unknown-scale"
     """The programs have missed the handshake, and have not read the socket."""
     TABLE_FULL = "table-full"
-    DISTANT = "distant"
     OPTIONS = "options"
     """The connection has TCP-MD5, TCP-AO or MPTCP, or lacks SACK."""
     IGNORED = "ignored"

@@ -26,7 +26,6 @@ _CAUSES: Final[Mapping[Treatment, str]] = {
     Treatment.NOT_TCP: "it uses another protocol than TCP, such as QUIC",
     Treatment.UNKNOWN_SCALE: "netqos has not seen its connections' handshakes, and could not read their sockets",
     Treatment.TABLE_FULL: "it has more connections than netqos follows for one receiver",
-    Treatment.DISTANT: "its senders are more than 5 ms away",
     Treatment.OPTIONS: "its connections use TCP-MD5, TCP-AO or MPTCP, or lack SACK",
     Treatment.IGNORED: "its senders ignore the window",
     Treatment.STALLED: "its connections stalled under lower windows",
