@@ -148,7 +148,8 @@ static __always_inline enum treatment follow_arrival(struct __sk_buff *skb, stru
 	segment->is_repeated = ahead(end_of(segment), connection->received_end) <= 0;
 	if (connection->stage != ESTABLISHED || !segment->is_repeated)
 		connection->received_end = end_of(segment);
-	connection->peers_ack = bpf_ntohl(segment->tcp.ack_seq);
+	if (segment->tcp.ack)
+		connection->peers_ack = bpf_ntohl(segment->tcp.ack_seq);
 	if (!follow_peer(segment, connection)) {
 		treatment = treatment_of(download, segment->now);
 		forget(segment, download->pod, connection);

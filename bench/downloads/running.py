@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -88,7 +89,7 @@ def _run(rig: Rig, load: Load, seed: int) -> Run:
             load.demand, [rig.pod("service")], rig.wire, seed=seed, seconds=seconds, warm_up_s=_WARM_UP_S
         ) as service,
         batch_jobs(
-            [(load.job._replace(seed=seed), [receiver])], rig.wire, max_flow_bps=load.line.rate_bps
+            [(load.job._replace(seed=seed), [receiver])], rig.wire, max_flow_bps=math.inf
         ) as received_bytes,
     ):
         time.sleep(_WARM_UP_S)

@@ -91,11 +91,8 @@ LOSS = Case(
     replace(_LINE_400M, rate_bps=100 * M),
     impairment="loss 2%",
 )
-PAUSING_READERS = tuple(
-    Case(
-        f"job: a reader in {level.name} that pauses for 30 ms", (Pod(jobs.pausing_reader, level),), _LINE_400M
-    )
-    for level in (Level.L1,)
+PAUSING_READER_IN_L1 = Case(
+    "job: a reader in L1 that pauses for 30 ms", (Pod(jobs.pausing_reader, Level.L1),), _LINE_400M
 )
 
 CASES = (
@@ -125,7 +122,7 @@ CASES = (
     MISREAD_SCALE,
     *SERIAL_FETCHES,
     *SWAPS,
-    *PAUSING_READERS,
+    PAUSING_READER_IN_L1,
     Case(
         "job: two workers whose server pauses",
         (Pod(jobs.workers_with_a_slow_server),),

@@ -1,33 +1,74 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* TODO */
+/* Adjust a connection's extra time, so that the backend decides the rates and the windows do not.
+ *
+ * download.h computes a window from a flight time: the shortest round trip, the queue time and the extra time. One rule
+ * changes the extra time, at the end of each cycle (cycle.h):
+ *
+ *     The flight time grows in proportion to the time that the pod has lost (due.h) while the sender was waiting for the
+ *     window. It shrinks in proportion to the time that the pod has gained.
+ *
+ * Example: four pods download at a total of 10 Gbit/s, with a round trip of 0.1 ms and a queue time of 0.5 ms. Each has
+ * a bound of 0.6 ms at 2.5 Gbit/s, which is 188 kB. So all of them can put at most 625 kB into the link's queue. Now three
+ * of them fall to 150 Mbit/s, and lose 94% of their time.
+ *
+ * - The first one's server pauses between its objects, and the second one's paces its packets. Neither waits for its
+ *   window, so these windows stay as they are.
+ * - The third one's round trip has grown to 10 ms. Its window grows in each cycle, until the pod has its share again.
+ *
+ * The extra time is negative if the shortest round trip is too long, because the link's queue has never been empty. The
+ * pod then gets more than its due, so its windows shrink until that queue has drained.
+ */
 #pragma once
 
 #include "cycle.h"
 #include "due.h"
 
+/* A raised window may lose this part of the time. So it shrinks again when it is no longer needed. */
 #define TOLERATED_PERCENT 3
-#define GROWTH_TIME (8 * MILLISECOND)
-#define MAX_BATCH_PAUSE (20 * MILLISECOND)
-#define L2 2
 
-static __always_inline void adjust_extra_time(const struct download *download, __u64 now)
+/* Losing this much time doubles the flight time. A longer cycle raises it by at most half, because its effect comes late. */
+#define DOUBLING_TIME (8 * MILLISECOND)
+
+/* Linux sends no ACK while a program does not read. A window that lasts through a long pause would fill the link's queue,
+ * so a job in L2 gets none. In the other groups, a window lasts through the longest pause of about the last second.
+ */
+#define BATCH_GROUP 2
+#define MAX_BATCH_PAUSE (20 * MILLISECOND)
+#define PAUSE_MEMORY SECOND
+
+/* Return the least extra time that the reader's pauses call for. `pause` is 0 unless it has held the sender up. */
+static __always_inline __s64 remember_pause(const struct download *download, __u32 pause, __u32 now)
+{
+	struct connection *connection = download->connection;
+
+	if (pause > flight_time(download) || now - connection->paused_at > PAUSE_MEMORY) {
+		connection->pause = pause > flight_time(download) ? pause : 0;
+		connection->paused_at = now;
+	}
+	return connection->pause ?: -(__s64)connection->round_trip;
+}
+
+static __always_inline void adjust_extra_time(const struct download *download, __u32 now)
 {
 	struct connection *connection = download->connection;
 	const struct cycle *cycle = &connection->cycle;
-	__s64 elapsed = max((__u32)((__u32)now - cycle->began), 1);
-	__u32 reading_time = cycle->ack_sent - cycle->began - queue_wait(connection, elapsed);
-	bool is_batch_pause = download->pod->group == L2 && (__s32)reading_time > (__s32)MAX_BATCH_PAUSE;
-	bool was_held = connection->is_at_bound && !cycle->had_room && !is_batch_pause;
-	__s64 lost = max(lost_time(download, elapsed), -elapsed);
-	__s64 excess = (was_held ? lost : min(lost, 0)) - elapsed * TOLERATED_PERCENT / 100;
-	__u64 step = (__u64)(excess < 0 ? -excess : excess) * flight_time(download) / max(GROWTH_TIME, 2 * elapsed);
-	__s64 extra_time = excess < 0 ? connection->extra_time - step : connection->extra_time + step;
+	__u64 elapsed = max(ahead(now, cycle->began), 1);
+	__u32 pause = max(ahead(cycle->ack_sent, cycle->began) - queue_wait(connection, elapsed), 0);
+	bool is_batch = download->pod->group == BATCH_GROUP;
+	bool is_held = connection->is_at_bound && !cycle->had_room && !(is_batch && pause > MAX_BATCH_PAUSE);
+	__s64 least = remember_pause(download, is_held && !is_batch ? pause : 0, now);
+	__s64 tolerated = elapsed * TOLERATED_PERCENT / 100;
+	__s64 lost = is_held ? max(lost_time(download, elapsed), -elapsed) : 0;
+	__s64 excess = connection->extra_time > 0 ? lost - tolerated : lost;
+	/* BPF has no signed division. */
+	__s64 step = max(excess, -excess) * flight_time(download) / max(DOUBLING_TIME, 2 * elapsed);
 
-	connection->extra_time = min(max(extra_time, -(__s64)download->settings->queue_time), SECOND);
-	if (was_held && excess <= 0)
-		download->pod->held_rounds++;
+	connection->extra_time = min(max(connection->extra_time + (excess < 0 ? -step : step), least), SECOND);
+	if (is_held && lost <= tolerated)
+		download->pod->held_cycles++;
 }
 
+/* Follow a packet of the peer that has data. */
 static __always_inline void follow_data(struct __sk_buff *skb, struct segment *segment, const struct download *download)
 {
 	struct connection *connection = download->connection;

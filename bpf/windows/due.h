@@ -8,6 +8,11 @@
 /* Of several equal pods, one is always a little faster in a single epoch. So only this much of its rate is due. */
 #define FASTEST_PERCENT 93
 
+/* A pod has waited if its data spent this part of the flight time on the node, or this many queue times. A few GSO
+ * packets also meet on a link with room.
+ */
+#define WAITING_PART 4
+
 /* A backend serves a pod one GSO packet at a time. So only a longer queue shows that the pod misses no turn. */
 #define STANDING_BYTES (96 << 10)
 
@@ -38,7 +43,7 @@ static __always_inline __s64 lost_time(const struct download *download, __s64 el
 
 	if (bounded_bytes < due_bounded_bytes)
 		return elapsed - elapsed * bounded_bytes / due_bounded_bytes;
-	if (wait > min(flight_time(download) / 4, 4 * download->settings->queue_time))
+	if (wait > min(flight_time(download) / WAITING_PART, WAITING_PART * download->settings->queue_time))
 		lost = 0;
 	if (queued_bytes > STANDING_BYTES)
 		return min(lost, -wait);

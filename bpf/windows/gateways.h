@@ -26,8 +26,6 @@
 /* Follow a packet of the peer. */
 static __always_inline void count_for_keep_alive(const struct segment *segment, struct connection *connection)
 {
-	if (segment->tcp.ack)
-		connection->peers_ack = bpf_ntohl(segment->tcp.ack_seq);
 	if (connection->keep_alive_bytes < FIRST_KEEP_ALIVE_BYTES)
 		connection->keep_alive_bytes += segment->payload_bytes;
 }

@@ -304,6 +304,7 @@ static __always_inline void copy_start(struct segment *segment, struct host_star
 	if (!pod || !has_free_entries(segment, pod))
 		return;
 	connection->ack = bpf_ntohl(segment->tcp.ack_seq);
+	connection->peers_ack = bpf_ntohl(segment->tcp.seq);
 	connection->edge = connection->ack + (bpf_ntohs(segment->tcp.window) << connection->scale);
 	if (!bpf_map_update_elem(&nq_connections, &segment->key, connection, BPF_NOEXIST))
 		__sync_fetch_and_add(&pod->entries, 1);

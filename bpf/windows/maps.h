@@ -53,7 +53,7 @@ struct level {
 	__u64 bytes;
 	struct census pods;
 	__u32 most_in_epoch, most_in_last_epoch; /* the bytes of the fastest pod */
-	__s64 credit;                            /* offer.h */
+	__s64 credit;                            /* pacing.h */
 	__u64 credited_at;
 };
 
@@ -64,10 +64,10 @@ enum treatment { BOUNDED, NO_SERVICE, NOT_TCP, UNKNOWN_SCALE, TABLE_FULL, OPTION
 struct pod {
 	struct bpf_spin_lock lock; /* for ending a round */
 	__u32 has_ingress_qdisc, group;
-	__u64 held_rounds; /* in which the pod took all that was due to it */
+	__u64 held_cycles; /* in which the pod took all that was due to it */
 	__u64 treated_bytes[TREATMENTS];
 	__s64 entries; /* added to nq_connections, less those that the programs have deleted */
-	__u64 bytes, bounded_bytes;
+	__u64 bytes, bounded_bytes; /* due.h */
 	struct census connections;
 	__u32 counted_in;
 	__u32 in_epoch, in_last_epoch; /* its bytes */
@@ -101,7 +101,7 @@ enum stage {
 /* cycle.h */
 struct cycle {
 	__u32 began, first_sequence;
-	__u32 wait; /* of its first packet, in the backend's queue */
+	__u32 wait; /* that the ebpf backend has given its first packet */
 	__u32 ack_sent, edge_before_ack, backlog;
 	__be32 ack_timestamp;
 	__u32 level_bytes_before, pod_bytes_before, bounded_bytes_before;
@@ -110,14 +110,14 @@ struct cycle {
 
 /* The agent reads `stage` and `seen`. */
 struct connection {
-	/* For `ack`, `edge` and `window`. Without CAP_PERFMON, the verifier accepts it only as the first field. */
+	/* For `ack` and `edge`. Without CAP_PERFMON, the verifier accepts it only as the first field. */
 	struct bpf_spin_lock lock;
 	__u32 stage;
 	__u64 seen;
 	__u32 first_sequence; /* the pod's, after its SYN */
 	__u32 ack, edge;      /* the highest ACK and the highest right edge that the pod's packets have carried */
 	__u32 received_end;   /* of the highest data that the programs have seen arrive */
-	__u32 peers_ack;
+	__u32 peers_ack;      /* of the pod's own data */
 	__u32 delivered;      /* the highest sequence number that the pod has acknowledged, with SACK too */
 	__u32 window;         /* in bytes */
 	__u32 round_trip;     /* the shortest */
@@ -127,7 +127,7 @@ struct connection {
 	__u8 scale;
 	__u8 exclusion; /* the treatment that leaves it alone for good, or BOUNDED */
 	bool is_accepted;
-	bool is_at_bound;
+	bool is_at_bound; /* the window is limited by the bound, and not by its start, the credit or the socket */
 	bool is_lowered; /* the pod's latest packet has offered less than its socket */
 
 	/* gateways.h */
@@ -136,6 +136,7 @@ struct connection {
 	/* cycle.h and bound.h */
 	__s32 extra_time;
 	__u32 last_arrival, turnaround;
+	__u32 pause, paused_at;
 	struct cycle cycle;
 
 	/* stalls.h */

@@ -5,12 +5,10 @@
 #include <stddef.h>
 
 #include "bound.h"
+#include "pacing.h"
 #include "stalls.h"
 
 #define START_WINDOW (64 << 10)
-
-#define BURST_PART 8
-#define PACE_SLACK 100
 
 /* Return whether the connection is bounded now, or why not. */
 static __always_inline enum treatment treatment_of(const struct download *download, __u64 now)
@@ -24,34 +22,36 @@ static __always_inline enum treatment treatment_of(const struct download *downlo
 	return now < download->settings->expires ? BOUNDED : NO_SERVICE;
 }
 
-static __always_inline void add_credit(const struct download *download, __s64 new_bytes, __u64 now)
-{
-	const struct settings *settings = download->settings;
-	struct level *level = download->level;
-	__u64 rate = settings->level_rate + settings->total_rate / PACE_SLACK;
-	__u64 burst_time = max(settings->queue_time, download->connection->round_trip / BURST_PART);
-	__u32 held_time = (__u32)now - download->connection->last_arrival;
-	__s64 most_credit = rate * (burst_time + (new_bytes ? min(held_time, 4 * burst_time) : 0)) / MILLISECOND;
-	__u64 elapsed = min(max(now - level->credited_at, 0), SECOND);
-
-	level->credit = min(max(level->credit, -most_credit) + rate * elapsed / MILLISECOND, max(most_credit, level->credit));
-	level->credited_at = now;
-}
-
-/* Size the window anew, after an ACK of `new_bytes`. */
-static __always_inline void resize(const struct download *download, __s64 new_bytes)
+/* Compute the connection's window after an ACK of `new_bytes`. */
+static __always_inline void resize(const struct download *download, __s64 new_bytes, __u64 now)
 {
 	struct connection *connection = download->connection;
-	__s64 least = max(queue_bytes(download), MIN_SEGMENTS * connection->segment_bytes);
-	__s64 allowed = min(max(queue_bytes(download) + path_bytes(download), least), MAX_WINDOW);
-	__s64 before = connection->window;
-	__s64 paced = max(before + max(download->level->credit - new_bytes, 0), least);
-	__s64 started = max(before + new_bytes, START_WINDOW);
-	__s64 window = min(allowed, min(paced, started));
+	__s64 queue = queue_bytes(download);
+	__s64 least = max(queue, MIN_SEGMENTS * connection->segment_bytes);
+	__s64 bound = min(max(queue + path_bytes(download), least), MAX_WINDOW);
+	/* A large window grows no faster than in slow start, or the first connection of a burst would get the whole bound
+	 * before the others are counted.
+	 */
+	__s64 desired = min(bound, max(connection->window + new_bytes, START_WINDOW));
 
-	download->level->credit -= max(new_bytes + window - before, 0);
-	connection->window = window;
-	connection->is_at_bound = window == allowed;
+	add_credit(download, now);
+	connection->window = paced_window(download, desired, least, new_bytes);
+	connection->is_at_bound = connection->window == bound;
+}
+
+/* Return how far beyond its ACK the pod's packet should put the right edge.
+ *
+ * The window counts from the highest data that has been delivered, because nothing below it is in flight. So the sender
+ * can go on during a loss, and notices without a timeout if its retransmission is lost too.
+ *
+ * The pod's own data on the connection is added, because its ACKs wait behind that data.
+ */
+static __always_inline __s64 lowered_window(const struct segment *segment, const struct connection *connection)
+{
+	__s64 beyond_loss_bytes = ahead(connection->delivered, bpf_ntohl(segment->tcp.ack_seq));
+	__s64 own_bytes = ahead(bpf_ntohl(segment->tcp.seq), connection->peers_ack);
+
+	return connection->window + max(beyond_loss_bytes, 0) + max(own_bytes, 0);
 }
 
 /* Return the window field for one of the pod's packets, and record the right edge that it offers. */
@@ -59,18 +59,16 @@ static __always_inline __u16 offer(struct __sk_buff *skb, struct segment *segmen
 {
 	struct connection *connection = download->connection;
 	bool may_lower = treatment_of(download, segment->now) == BOUNDED && !connection->trial_began;
-	__u32 ack = bpf_ntohl(segment->tcp.ack_seq);
-	__u32 field = bpf_ntohs(segment->tcp.window);
 	__u32 delivered = acknowledged_end(skb, segment);
 	__s64 new_bytes = connection->window ? ahead(delivered, connection->delivered) : 0;
+	__u32 ack = bpf_ntohl(segment->tcp.ack_seq);
+	__u32 field = bpf_ntohs(segment->tcp.window);
 	__u32 scale = connection->scale;
-	__s64 sent_bytes = max(ahead(bpf_ntohl(segment->tcp.seq), connection->peers_ack), 0);
 
 	/* A duplicate ACK without SACK counts as one only with the same window. */
 	if (new_bytes > 0 || !connection->window) {
 		connection->delivered = delivered;
-		add_credit(download, new_bytes, segment->now);
-		resize(download, new_bytes);
+		resize(download, new_bytes, segment->now);
 	}
 	note_ack(skb, segment, connection);
 	bpf_spin_lock(&connection->lock);
@@ -78,7 +76,7 @@ static __always_inline __u16 offer(struct __sk_buff *skb, struct segment *segmen
 		connection->ack = ack;
 	if (may_lower) {
 		/* The right edge must never move back, so this rounds up. */
-		__u64 window = max(connection->window + max(ahead(connection->delivered, ack), 0) + sent_bytes, ahead(connection->edge, ack));
+		__u64 window = max(lowered_window(segment, connection), ahead(connection->edge, ack));
 
 		field = min(field, (window + (1 << scale) - 1) >> scale);
 	}

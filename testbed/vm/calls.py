@@ -33,14 +33,24 @@ def in_virtual_time(functions: Sequence[Callable[[], T]]) -> Iterator[T]:
     guest.compile_python()
     fitting_guests = psutil.virtual_memory().available // uml.MEMORY_BYTES
     guests = max(1, min(len(os.sched_getaffinity(0)), fitting_guests))
-    with multiprocessing.Pool(guests, initializer=_end_cleanly) as pool:
-        yield from pool.imap(partial(_call, kernel), functions)
+    with multiprocessing.Pool(guests, initializer=_ignore_ctrl_c) as pool:
+        yield from pool.imap(partial(_call_in_worker, kernel), functions)
 
 
-def _end_cleanly() -> None:
-    """Leave Ctrl-C to the parent, and remove the guest and its folder when the parent ends this worker."""
+def _ignore_ctrl_c() -> None:
     signal.signal(signal.SIGINT, lambda *_: None)
+
+
+def _call_in_worker(kernel: Path, function: Callable[[], T]) -> T:
+    """Remove the guest and its folder if the parent ends this worker.
+
+    An idle worker has no handler, because one could miss its signal while it begins to wait for the pool's lock.
+    """
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    try:
+        return _call(kernel, function)
+    finally:
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
 
 def _call(kernel: Path, function: Callable[[], T]) -> T:

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import itertools
 import socket
 import struct
 import time
@@ -57,24 +56,6 @@ def programs(rig, monkeypatch):
         loaded.close()
 
 
-@pytest.fixture(autouse=True)
-def _near_peers(programs):
-    """Let the programs see a short handshake on each path, because a stall would make the peer look far away."""
-
-    def are_all_near():
-        connections = [
-            start(Connection(programs, port=port, family=family))
-            for family in (4, 6)
-            for port, start in enumerate((Connection.connect, Connection.accept), start=1)
-        ]
-        fields = [connection.send() for connection in connections]
-        for connection in connections:
-            connection.send(RST)
-        return max(fields) < SOCKETS_FIELD
-
-    wait_until(are_all_near, timeout_s=20)
-
-
 def settled_field(connection):
     connection.send()
     for _ in range(60):
@@ -112,7 +93,7 @@ def test_a_queue_as_short_as_early_drops_leave_it_ends_a_large_bounds_growth(pro
         for _ in range(1500):
             connection.receive(wire_bytes=60_000, wait_ns=wait_ns)
             pause(0.0002)
-        return programs.read(LOOPBACK).held_rounds
+        return programs.read(LOOPBACK).held_cycles
 
     assert receive_below_the_total(0) == 0
     assert (receive_below_the_total(wait_ms * MS) > 0) == is_held
@@ -163,28 +144,31 @@ def test_a_pod_that_answers_before_the_handshake_has_ended_is_left_alone(program
     assert settled_field(connection) == SOCKETS_FIELD
 
 
-def test_a_distant_peer_behind_the_address_of_a_near_one_is_left_alone(programs):
+@pytest.mark.kernel("virtual-time")
+def test_a_distant_peer_behind_the_address_of_a_near_one_gets_the_window_that_its_path_holds(programs):
+    programs.lower(total_bps=8 * M, level_bps={Group.L2: 8 * M})
+    Connection(programs, port=1).connect().send(RST)
     connection = Connection(programs)
-    connection.send(SYN, options=USUAL_OPTIONS)
+    connection.send(SYN, options=syn_options(0))
     pause(0.03)
     connection.receive(0, SYN | ACK, options=USUAL_OPTIONS)
-    connection.send()
-    pause(0.03)
-    assert settled_field(connection) == SOCKETS_FIELD
-
-
-def test_one_slow_handshake_does_not_exclude_a_near_peer(programs):
-    def is_lowered(port):
-        connection = Connection(programs, port=port)
-        connection.send(SYN, options=syn_options(0))
+    for _ in range(20):
+        field = connection.send()
         pause(0.03)
-        connection.receive(0, SYN | ACK, options=USUAL_OPTIONS)
-        field = settled_field(connection)
-        connection.send(RST)
-        return field < SOCKETS_FIELD
+        connection.receive(100)
+    assert field == pytest.approx(32_000, rel=0.05)  # 30 ms and the queue time, at 1 MB/s
 
-    ports = itertools.count(100)
-    wait_until(lambda: is_lowered(next(ports)), timeout_s=20)
+
+def test_the_edge_goes_on_during_a_loss(programs):
+    connection = Connection(programs).connect(syn_options(0))
+    field = settled_field(connection)
+    lost_from = connection.received
+    for count in range(1, 4):
+        connection.received = lost_from + count * SEGMENT_BYTES
+        connection.receive()
+        sack = struct.pack("!BBBBII", 1, 1, 5, 10, lost_from + SEGMENT_BYTES, connection.received)
+        connection.received = lost_from
+        assert connection.send(options=sack) == field + (count + 1) * SEGMENT_BYTES
 
 
 @pytest.mark.parametrize("start", [Connection.connect, Connection.accept])
@@ -265,6 +249,16 @@ def test_slow_small_answers_before_a_large_one_are_no_stall(programs, sizes):
     for size in (*sizes, SEGMENT_BYTES):
         assert trickle(connection, size, count=1) == low_field
     assert settled_field(connection) == low_field
+
+
+@pytest.mark.kernel("virtual-time")
+def test_timeouts_after_the_node_has_dropped_a_flight_are_no_stall(programs):
+    connection = Connection(programs).connect(syn_options(0))
+    low_field = settled_field(connection)
+    for _ in range(6):
+        connection.receive(2 * SEGMENT_BYTES)
+        connection.received -= 2 * SEGMENT_BYTES
+        assert trickle(connection, SEGMENT_BYTES, count=1) == low_field
 
 
 @pytest.mark.kernel("virtual-time")
@@ -426,6 +420,14 @@ def test_ended_connections_free_their_entries(programs):
         connection = Connection(programs, port=port).connect()
         assert connection.send() < SOCKETS_FIELD
         connection.receive(0, [FIN | ACK, RST][port % 2])
+
+
+def test_closed_connections_free_their_entries_although_the_peer_keeps_its_end_open(programs):
+    for port in range(3 * QUOTA):
+        connection = Connection(programs, port=port).connect()
+        assert connection.send() < SOCKETS_FIELD
+        connection.send(FIN | ACK)
+        connection.receive(0)
 
 
 def test_a_pod_at_its_quota_evicts_nothing_and_regains_the_entries_that_expire(programs):

@@ -302,7 +302,7 @@ def downloading(**rates):
         (downloading(bounded=900), []),
         (downloading(bounded=850, not_tcp=50), []),
         (downloading(no_service=900), []),
-        (downloading(bounded=600, not_tcp=200, distant=100), ["a large download of jobs/copy", "QUIC"]),
+        (downloading(bounded=600, not_tcp=200, options=100), ["a large download of jobs/copy", "QUIC"]),
         (WindowReport(state=State.UNAVAILABLE, reason="no BPF"), ["not in use", "no BPF"]),
     ],
     ids=["bounded", "a small rest", "no service", "QUIC", "unavailable"],

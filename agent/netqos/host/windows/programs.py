@@ -56,7 +56,7 @@ _BPS_PER_BYTE_PER_MS: Final = 8000
 class PodState(NamedTuple):
     """How often a pod has taken all that was due to it, and the bytes that it has received from the uplinks."""
 
-    held_rounds: int
+    held_cycles: int
     treated_bytes: Mapping[Treatment, int]
 
 
@@ -143,8 +143,8 @@ class WindowPrograms(PodPrograms):
 
     def read(self, index: int) -> PodState:
         """Read the state of an attached device."""
-        held_rounds, *counts = _POD.unpack_from(self._map("nq_pods").get(U32.pack(index)) or bytes(_POD.size))
-        return PodState(held_rounds, dict(zip(COUNTED, counts, strict=True)))
+        held_cycles, *counts = _POD.unpack_from(self._map("nq_pods").get(U32.pack(index)) or bytes(_POD.size))
+        return PodState(held_cycles, dict(zip(COUNTED, counts, strict=True)))
 
     def expire(self, now_s: float) -> None:
         """Delete the entries of connections that have ended without a FIN or RST. `now_s` is monotonic."""

@@ -181,7 +181,7 @@ class WindowMonitor(Monitor):
         host_bytes = 0
         for key, state in self._states.items():
             old = before.get(key, PodState(0, {}))
-            if counter_increase(old.held_rounds, state.held_rounds):
+            if counter_increase(old.held_cycles, state.held_cycles):
                 self._usage.held_by_windows.add(keys[key])
             if keys[key] == REST_OF_HOST_UID:
                 host_bytes += counter_increase(

@@ -25,7 +25,7 @@ class NodeWindowsWire:
 class LeftAloneWire:
     """A part of a pod's downloads that windows do not bound.
 
-    `cause` is `no-service`, `not-tcp`, `unknown-scale`, `table-full`, `distant`, `options`, `ignored`, `stalled`,
+    `cause` is `no-service`, `not-tcp`, `unknown-scale`, `table-full`, `options`, `ignored`, `stalled`,
     `host`, `rule` or `unseen`, and `text` explains it.
     """
 

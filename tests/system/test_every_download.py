@@ -1,0 +1,97 @@
+"""A service beside the downloads of the host, of L1 and of distant servers, and what windows cost these jobs.
+
+The clock is simulated, so times can be asserted.
+"""
+
+import contextlib
+from dataclasses import replace
+
+import pytest
+
+from bench.downloads import running as downloads
+from bench.downloads.cases import DISTANT_JOB, DISTANT_PULL, POD_IN_L1, PULL, VOLUME
+from bench.service.shapers import BACKENDS
+from bench.windows.cases import JITTER, LOSS, PAUSING_READER_IN_L1, SWAPS
+from bench.windows.running import measure
+from netqos.model.levels import Direction, Level
+from netqos.rig.bpffs import backend_sections
+from netqos.rig.daemon import document, running
+from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, UdpFlood
+from netqos.testing.states import M
+from testbed.namespaces import open_loop
+from testbed.namespaces.batch_jobs import Job, batch_job, batch_jobs
+from testbed.namespaces.hop_line import network_for
+from testbed.namespaces.rack_lines import Line, add_rack_line
+from testbed.waiting import pause
+from tests.system.window_node import windows_of
+
+pytestmark = [pytest.mark.kernel("virtual-time"), pytest.mark.serial]
+
+on_both = pytest.mark.parametrize("backend", BACKENDS.values())
+LEVELS = {"service": Level.L1, "job": Level.L2}
+
+
+@pytest.mark.parametrize("shaper", BACKENDS)
+@pytest.mark.parametrize(
+    ("load", "min_job_percent"),
+    [(PULL, 88), (DISTANT_PULL, 62), (VOLUME, 88), (POD_IN_L1, 85), (DISTANT_JOB, 80)],
+    ids=str,
+)
+def test_a_service_stays_fast_beside_a_download(load, min_job_percent, shaper):
+    """Without windows, the service's p99 is 7 to 60 ms."""
+    (run,) = downloads.measure(replace(load, measured_s=1.5), shaper, seeds=1)
+    assert run.p99_ms <= 4
+    assert run.job_percent >= min_job_percent
+
+
+@on_both
+@pytest.mark.parametrize("case", [*SWAPS, *JITTER, LOSS, PAUSING_READER_IN_L1], ids=str)
+def test_a_job_takes_at_most_a_tenth_longer(case, backend):
+    (without_windows,) = measure(case, backend, has_windows=False, seeds=1)
+    (with_windows,) = measure(case, backend, seeds=1)
+    assert 1.1 * sum(with_windows.rates_bps) >= sum(without_windows.rates_bps)
+
+
+def serve(rig, seconds):
+    demand = open_loop.Demand(direction=Direction.RX, rate_bps=M, sizes={open_loop.SMALL_BYTES: 1})
+    with open_loop.serving(demand, [rig.pod("service")], rig.wire, seed=0, seconds=seconds) as service:
+        return service.result().delays[open_loop.SMALL_BYTES]
+
+
+@contextlib.contextmanager
+def node(backend, total_bps):
+    """Provide a rig whose link has a queue of 40 ms, and its daemon."""
+    line = Line(
+        kind="line", rate_bps=total_bps * 102 // 100, round_trip_us=1000, buffer_bytes=total_bps // 200
+    )
+    with Rig(tuple(LEVELS), network=network_for(total_bps)) as rig, backend_sections(backend) as sections:
+        add_rack_line(rig, line)
+        node_settings = {"bandwidth": {"tx": total_bps, "rx": total_bps}, "hostIngress": "auto"}
+        with running(rig, document(rig, LEVELS, node=node_settings, **sections)) as daemon:
+            serve(rig, 3)
+            yield rig, daemon
+
+
+@on_both
+@pytest.mark.parametrize("is_host", [False, True], ids=["a pod", "the host"])
+def test_connections_that_were_opened_through_a_full_queue_soon_fit_their_true_round_trip(backend, is_host):
+    total_bps = 100 * M
+    with node(backend, total_bps) as (rig, _):
+        flood = UdpFlood(rig.wire, (rig.pod("service").address, 9), Datagrams(rate_bps=103 * M))
+        flood.start()
+        pause(2)
+        with batch_jobs([(Job(4), [rig.node if is_host else rig.pod("job")])], rig.wire) as received_bytes:
+            pause(1)
+            flood.stop()
+            serve(rig, 10)
+            bytes_before = received_bytes()
+            assert serve(rig, 2).percentile_s(95) <= 0.006
+            assert 8 * (received_bytes() - bytes_before) / 2 >= 0.85 * total_bps
+
+
+@on_both
+def test_many_downloads_on_a_slow_link_all_stay_covered(backend):
+    with node(backend, 48 * M) as (rig, daemon), batch_job(Job(32), [rig.pod("job")], rig.wire):
+        serve(rig, 30)
+        assert windows_of(daemon)["left_alone"] == []
