@@ -90,13 +90,19 @@ def test_a_queue_as_short_as_early_drops_leave_it_ends_a_large_bounds_growth(pro
     connection = Connection(programs).connect()
 
     def receive_below_the_total(wait_ns):
-        for _ in range(1500):
-            connection.receive(wire_bytes=60_000, wait_ns=wait_ns)
+        """Receive the last packet of each window, and return the last window in bytes."""
+        for _ in range(200):
+            window_bytes = connection.send() << 7
+            connection.received += window_bytes - SEGMENT_BYTES
             pause(0.0002)
-        return programs.read(LOOPBACK).held_cycles
+            connection.receive(wire_bytes=60_000, wait_ns=wait_ns)
+        return window_bytes
 
-    assert receive_below_the_total(0) == 0
-    assert (receive_below_the_total(wait_ms * MS) > 0) == is_held
+    raised_bytes = receive_below_the_total(0)
+    assert raised_bytes > 1_000_000
+    assert programs.read(LOOPBACK).held_cycles == 0
+    assert (receive_below_the_total(wait_ms * MS) < raised_bytes) == is_held
+    assert (programs.read(LOOPBACK).held_cycles > 0) == is_held
 
 
 def test_a_window_is_not_scaled_unless_both_ends_agree(programs):
