@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause)
-/* Slow a batch pod's downloads at their senders, by lowering the receive window in the pod's TCP packets.
+/* Slow downloads at their senders, by lowering the receive window in the receivers' TCP packets.
  *
  * A sender keeps at most one window in flight. If all windows add up to what the paths hold plus a short queue, no job
  * can fill the queue before the line. The backend still decides every rate; windows/bound.h makes sure of that.
@@ -54,7 +54,7 @@ static __always_inline bool ends_entry(const struct tcphdr *tcp, const struct co
 	/* The peer may never close its end. If it goes on sending instead, the connection is adopted again. */
 	if (tcp->rst || tcp->fin)
 		return true;
-	/* A CNI lets the handshake pass the host-side device, but not the data. No round would ever raise this bound. */
+	/* A CNI lets the handshake pass the host-side device, but not the data. No cycle would ever raise this bound. */
 	if (connection->stage == ESTABLISHED && !connection->exclusion)
 		return tcp->ack && ahead(bpf_ntohl(tcp->ack_seq), connection->received_end) > 0;
 	/* With Fast Open, the pod offers a scaled window before the handshake has ended. */
@@ -181,7 +181,7 @@ static __always_inline void from_uplink(struct __sk_buff *skb, struct segment *s
 	if (segment->now < download.settings->expires)
 		count_arrival(download.level, download.pod, segment->wire_bytes, segment->now);
 	segment->treatment = is_tcp ? follow_arrival(skb, segment, &download) : NOT_TCP;
-	/* Without CAP_PERFMON, the verifier refuses a variable offset into a map's value that has a lock. */
+	/* Without CAP_PERFMON, older verifiers refuse a variable offset into a map's value. */
 #pragma unroll
 	for (__u32 each = BOUNDED; each < TREATMENTS; each++) {
 		if (ONCE(segment->treatment) == each)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* Count the active members of a group without a list of them: the pods of L2, or the connections of a pod.
+/* Count the active members of a group without a list of them: the pods of a level, or the connections of a pod.
  *
  * Each member stores the epoch in which it was last counted. It drops out two epochs later, with no further work.
  * CPUs do not lock the counts, because an error lasts only that long too.

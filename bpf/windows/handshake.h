@@ -8,7 +8,7 @@
 #include "entries.h"
 #include "segment.h"
 
-/* No line's queue explains a longer handshake. A Service's address can stand for near and distant peers. */
+/* A longer handshake is taken as it is, because a Service's address can stand for near and distant peers. */
 #define MAX_HANDSHAKE (25 * MILLISECOND)
 
 #define PATH_LIFETIME (10 * SECOND)

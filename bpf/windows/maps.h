@@ -62,7 +62,6 @@ enum treatment { BOUNDED, NO_SERVICE, NOT_TCP, UNKNOWN_SCALE, TABLE_FULL, OPTION
 
 /* A pod, by the ifindex of its host-side device. The agent writes `has_ingress_qdisc` and `group`, and reads the next two. */
 struct pod {
-	struct bpf_spin_lock lock; /* for ending a round */
 	__u32 has_ingress_qdisc, group;
 	__u64 held_cycles; /* in which the pod took all that was due to it */
 	__u64 treated_bytes[TREATMENTS];

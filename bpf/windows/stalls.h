@@ -60,11 +60,10 @@ static __always_inline void note_peers_packet(const struct segment *segment, str
 	connection->has_request = false;
 	if (silence >= (__s32)MIN_SILENCE) {
 		bool may_be_stall = silence <= MAX_SILENCE && connection->is_lowered && connection->flight_bytes <= offered_bytes;
-
 		/* The sender has waited for a timeout, because the node had dropped this data. */
-		if (segment->payload_bytes && segment->is_repeated)
-			may_be_stall = false;
-		connection->has_repeated_flight = may_be_stall && repeats_flight(connection);
+		bool was_dropped = segment->payload_bytes && segment->is_repeated;
+
+		connection->has_repeated_flight = may_be_stall && !was_dropped && repeats_flight(connection);
 		connection->last_flight_bytes = connection->flight_bytes;
 		connection->flight_bytes = 0;
 		connection->trial_began = 0;

@@ -43,10 +43,10 @@ _MAX_QUEUE_S: Final = 0.002
 _SETTINGS: Final = struct.Struct("=QIII")
 _CONNECTION: Final = struct.Struct("=4xIQ")
 _ESTABLISHED: Final = 3  # enum stage
-_POD: Final = struct.Struct(f"=16xQ{len(COUNTED)}Q")
+_POD: Final = struct.Struct(f"=8xQ{len(COUNTED)}Q")
 _ENTRIES: Final = struct.Struct("=q")  # follows `_POD`
-_NEW_POD: Final = struct.Struct("=4xII")
-_GROUP_OFFSET: Final = 8
+_NEW_POD: Final = struct.Struct("=II")
+_GROUP_OFFSET: Final = 4
 _ADDRESS_BYTES: Final = 16
 _U64: Final = struct.Struct("=Q")
 _US_PER_S: Final = 1_000_000
