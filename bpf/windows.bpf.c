@@ -175,18 +175,17 @@ static __always_inline enum treatment follow_arrival(struct __sk_buff *skb, stru
 static __always_inline void from_uplink(struct __sk_buff *skb, struct segment *segment, bool is_tcp)
 {
 	struct download download;
+	__u64 treatment;
 
 	if (!find_pod(segment, &download))
 		return;
 	if (segment->now < download.settings->expires)
 		count_arrival(download.level, download.pod, segment->wire_bytes, segment->now);
 	segment->treatment = is_tcp ? follow_arrival(skb, segment, &download) : NOT_TCP;
-	/* Without CAP_PERFMON, older verifiers refuse a variable offset into a map's value. */
-#pragma unroll
-	for (__u32 each = BOUNDED; each < TREATMENTS; each++) {
-		if (ONCE(segment->treatment) == each)
-			__sync_fetch_and_add(&download.pod->treated_bytes[each], segment->wire_bytes);
-	}
+	/* Without CAP_PERFMON, the verifier refuses an offset that differs between paths, but accepts one from memory. */
+	treatment = ONCE(segment->treatment);
+	if (treatment < TREATMENTS)
+		__sync_fetch_and_add(&download.pod->treated_bytes[treatment], segment->wire_bytes);
 }
 
 /* Follow a TCP packet from within the node, or one that returns from the IFB, which the agent may not know yet. */
