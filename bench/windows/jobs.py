@@ -117,7 +117,7 @@ def workers_with_a_slow_server(rig: Rig, pod: str) -> Iterator[None]:
 
 
 def swaps(message_bytes: int) -> Work:
-    """Return the work of an all-reduce: both ends send a message at once, and begin again when they have the other's."""
+    """Return the work of an all-reduce: both ends send a message at once, and go on when they have the other's."""
     return partial(_swaps, message_bytes)
 
 

@@ -31,7 +31,7 @@ class Job(NamedTuple):
 
     `port` is the sender's, which needs a single sender. With `every_s`, the job works in bursts: its connections begin
     only at the multiples of that time on the monotonic clock.
-    With a `seed`, the objects' sizes vary by half. A job that `is_lasting` asks for its next object on the same connection.
+    With a `seed`, the objects' sizes vary by half. A job that `is_lasting` keeps its connections.
     """
 
     flows: int
