@@ -18,7 +18,7 @@ from testbed.namespaces.rack_lines import RACK_1G, Line, add_rack_line, set_path
 _ALONE_S = 3.0
 _WARM_UP_S = 2.0
 _FAN_OUT = 16
-_PROMPT_FLOW_BPS = 20_000_000_000
+PROMPT_FLOW_BPS = 20_000_000_000
 """With this rate for each flow, the job reads every 0.1 ms."""
 _MIN_CAKE_RTT_MS = 5
 _USUAL_RECEIVE_BUFFERS = {"net/ipv4/tcp_rmem": f"4096 131072 {6 << 20}"}
@@ -90,7 +90,7 @@ def _run(rig: Rig, load: Load, seed: int) -> Run:
             load.demand, [rig.pod("service")], rig.wire, seed=seed, seconds=seconds, warm_up_s=_WARM_UP_S
         ) as service,
         batch_jobs(
-            [(load.job._replace(seed=seed), [receiver])], rig.wire, max_flow_bps=_PROMPT_FLOW_BPS
+            [(load.job._replace(seed=seed), [receiver])], rig.wire, max_flow_bps=PROMPT_FLOW_BPS
         ) as received_bytes,
     ):
         time.sleep(_WARM_UP_S)

@@ -36,6 +36,23 @@
 #define MAX_BATCH_PAUSE (20 * MILLISECOND)
 #define PAUSE_MEMORY SECOND
 
+/* A sender that has had room for this many slow cycles in a row is past its slow start. */
+#define SLOW_CYCLES 8
+#define MAX_TURNAROUND_PERCENT 150
+
+/* Check whether a sender that seems to have room may yet be held, because it misreads the window's scale. It then gets
+ * faster with a larger window. A sender that paces its data takes longer for it instead, which ends the growth.
+ */
+static __always_inline bool may_misread_window(struct connection *connection, bool is_slow)
+{
+	if (connection->extra_time <= 0) {
+		connection->slow_cycles = is_slow ? connection->slow_cycles + 1 : 0;
+		connection->unraised_turnaround = connection->turnaround;
+	}
+	return connection->slow_cycles >= SLOW_CYCLES &&
+	       100ULL * connection->turnaround <= (__u64)MAX_TURNAROUND_PERCENT * connection->unraised_turnaround;
+}
+
 /* Return the least extra time that the reader's pauses call for. `pause` is 0 unless it has held the sender up. */
 static __always_inline __s64 remember_pause(const struct download *download, __u32 pause, __u32 now)
 {
@@ -55,10 +72,13 @@ static __always_inline void adjust_extra_time(const struct download *download, _
 	__u64 elapsed = max(ahead(now, cycle->began), 1);
 	__u32 pause = max(ahead(cycle->ack_sent, cycle->began) - queue_wait(connection, elapsed), 0);
 	bool is_batch = download->pod->group == BATCH_GROUP;
-	bool is_held = connection->is_at_bound && !cycle->had_room && !(is_batch && pause > MAX_BATCH_PAUSE);
-	__s64 least = remember_pause(download, is_held && !is_batch ? pause : 0, now);
+	bool may_be_held = connection->is_at_bound && !cycle->has_paused && !(is_batch && pause > MAX_BATCH_PAUSE);
 	__s64 tolerated = elapsed * TOLERATED_PERCENT / 100;
-	__s64 lost = is_held ? max(lost_time(download, elapsed), -elapsed) : 0;
+	__s64 missed = may_be_held ? max(lost_time(download, elapsed), -elapsed) : 0;
+	bool may_misread = may_misread_window(connection, missed > tolerated);
+	bool is_held = may_be_held && (!cycle->had_room || may_misread);
+	__s64 least = remember_pause(download, is_held && !is_batch ? pause : 0, now);
+	__s64 lost = is_held ? missed : 0;
 	__s64 excess = connection->extra_time > 0 ? lost - tolerated : lost;
 	/* BPF has no signed division. */
 	__s64 step = max(excess, -excess) * flight_time(download) / max(DOUBLING_TIME, 2 * elapsed);

@@ -57,12 +57,11 @@ static __always_inline bool ends_cycle(struct __sk_buff *skb, struct segment *se
 		return false;
 	/* A sender that waits for its window has gaps too, but none is longer than its turnarounds. */
 	if (gap > max(flight_time, connection->turnaround) && unused_bytes >= connection->segment_bytes)
-		cycle->had_room = true;
+		cycle->has_paused = true;
 	/* A window probe may lie one byte beyond the edge. */
 	if (ahead(end_of(segment), cycle->edge_before_ack) <= 1 || turnaround <= 0)
 		return false;
-	if (read_timestamps(skb, segment) && segment->timestamps.echo != cycle->ack_timestamp)
-		cycle->had_room = true;
+	cycle->had_room = read_timestamps(skb, segment) && segment->timestamps.echo != cycle->ack_timestamp;
 	connection->turnaround = turnaround;
 	/* The handshake may have been slower, because it has waited in the link's queue. */
 	connection->round_trip = min(connection->round_trip, turnaround);

@@ -104,7 +104,8 @@ struct cycle {
 	__u32 ack_sent, edge_before_ack, backlog;
 	__be32 ack_timestamp;
 	__u32 level_bytes_before, pod_bytes_before, bounded_bytes_before;
-	__u32 had_room; /* the sender was not waiting for the window */
+	__u32 has_paused; /* the sender had nothing to send for a while */
+	__u32 had_room;   /* it had not used all of the window when the ACK reached it */
 };
 
 /* The agent reads `stage` and `seen`. */
@@ -136,6 +137,7 @@ struct connection {
 	__s32 extra_time;
 	__u32 last_arrival, turnaround;
 	__u32 pause, paused_at;
+	__u32 slow_cycles, unraised_turnaround;
 	struct cycle cycle;
 
 	/* stalls.h */
