@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import ExitStack
 from dataclasses import dataclass
 
@@ -53,11 +54,19 @@ def measure(receiver: Receiver, shaper: str, *, seeds: int) -> list[tuple[float,
     with Rig(pods=tuple(levels), network=network_for(RACK_1G.rate_bps)) as rig:
         add_rack_line(rig, RACK_1G)
         place = rig.node if receiver.is_host else rig.pod("busy")
-        with shaped(rig, shaper, Setup(total_bps=total_for(RACK_1G.rate_bps), levels=levels)), ExitStack() as stack:
-            seconds = (seeds + 2) * _SECONDS
-            stack.enter_context(open_loop.serving(_LIGHT, [rig.pod("light")], rig.wire, seed=0, seconds=seconds))
+        with (
+            shaped(rig, shaper, Setup(total_bps=total_for(RACK_1G.rate_bps), levels=levels)),
+            ExitStack() as stack,
+        ):
+            seconds = (seeds + 3) * _SECONDS
+            stack.enter_context(
+                open_loop.serving(_LIGHT, [rig.pod("light")], rig.wire, seed=0, seconds=seconds)
+            )
+            time.sleep(_SECONDS)  # the programs must see the job's handshakes
             if receiver.job:
-                stack.enter_context(batch_jobs([(receiver.job, [place])], rig.wire, max_flow_bps=PROMPT_FLOW_BPS))
+                stack.enter_context(
+                    batch_jobs([(receiver.job, [place])], rig.wire, max_flow_bps=PROMPT_FLOW_BPS)
+                )
             # The first run only makes the receiver heavy, because in virtual time no connection can be adopted.
             _first, *runs = (_time(receiver.demand, place, rig.wire, seed) for seed in range(seeds + 1))
             return runs

@@ -38,19 +38,23 @@
 
 /* A sender that has had room for this many slow cycles in a row is past its slow start. */
 #define SLOW_CYCLES 8
-#define MAX_TURNAROUND_PERCENT 150
 
 /* Check whether a sender that seems to have room may yet be held, because it misreads the window's scale. It then gets
- * faster with a larger window. A sender that paces its data takes longer for it instead, which ends the growth.
+ * faster with a larger window, so its turnaround may grow by a quarter and by half as much as the window. A sender that
+ * paces its data takes longer in step with the window instead, which ends the growth at 150%.
  */
-static __always_inline bool may_misread_window(struct connection *connection, bool is_slow)
+static __always_inline bool may_misread_window(const struct download *download, bool is_slow)
 {
+	struct connection *connection = download->connection;
+	__u64 unraised_time = (__u64)connection->round_trip + download->settings->queue_time;
+	__u64 allowed_percent = 125 + 50 * max(connection->extra_time, 0) / unraised_time;
+
 	if (connection->extra_time <= 0) {
 		connection->slow_cycles = is_slow ? connection->slow_cycles + 1 : 0;
 		connection->unraised_turnaround = connection->turnaround;
 	}
 	return connection->slow_cycles >= SLOW_CYCLES &&
-	       100ULL * connection->turnaround <= (__u64)MAX_TURNAROUND_PERCENT * connection->unraised_turnaround;
+	       100ULL * connection->turnaround <= allowed_percent * connection->unraised_turnaround;
 }
 
 /* Return the least extra time that the reader's pauses call for. `pause` is 0 unless it has held the sender up. */
@@ -75,7 +79,7 @@ static __always_inline void adjust_extra_time(const struct download *download, _
 	bool may_be_held = connection->is_at_bound && !cycle->has_paused && !(is_batch && pause > MAX_BATCH_PAUSE);
 	__s64 tolerated = elapsed * TOLERATED_PERCENT / 100;
 	__s64 missed = may_be_held ? max(lost_time(download, elapsed), -elapsed) : 0;
-	bool may_misread = may_misread_window(connection, missed > tolerated);
+	bool may_misread = may_misread_window(download, missed > tolerated);
 	bool is_held = may_be_held && (!cycle->had_room || may_misread);
 	__s64 least = remember_pause(download, is_held && !is_batch ? pause : 0, now);
 	__s64 lost = is_held ? missed : 0;
