@@ -34,7 +34,10 @@
  */
 #define BATCH_GROUP 2
 #define MAX_BATCH_PAUSE (20 * MILLISECOND)
+#define MAX_PAUSE (50 * MILLISECOND)
 #define PAUSE_MEMORY SECOND
+
+#define MAX_CYCLE_TIME (4 * SECOND)
 
 /* A sender that has had room for this many slow cycles in a row is past its slow start. */
 #define SLOW_CYCLES 8
@@ -63,10 +66,20 @@ static __always_inline __s64 remember_pause(const struct download *download, __u
 	struct connection *connection = download->connection;
 
 	if (pause > flight_time(download) || now - connection->paused_at > PAUSE_MEMORY) {
-		connection->pause = pause > flight_time(download) ? pause : 0;
+		connection->pause = pause > flight_time(download) ? min(pause, MAX_PAUSE) : 0;
 		connection->paused_at = now;
 	}
 	return connection->pause ?: -(__s64)connection->round_trip;
+}
+
+/* Return the pod's lost time, as far as this connection should make up for it. A connection with less than its equal part
+ * of the level's rate does not shrink below its formula, because the surplus is then another connection's.
+ */
+static __always_inline __s64 missed_time(const struct download *download, __s64 elapsed)
+{
+	__s64 most_gained = download->connection->extra_time > 0 ? elapsed : max(flight_time(download) - elapsed, 0);
+
+	return min(max(lost_time(download, elapsed), -min(most_gained, elapsed)), elapsed);
 }
 
 static __always_inline void adjust_extra_time(const struct download *download, __u32 now)
@@ -78,7 +91,7 @@ static __always_inline void adjust_extra_time(const struct download *download, _
 	bool is_batch = download->pod->group == BATCH_GROUP;
 	bool may_be_held = connection->is_at_bound && !cycle->has_paused && !(is_batch && pause > MAX_BATCH_PAUSE);
 	__s64 tolerated = elapsed * TOLERATED_PERCENT / 100;
-	__s64 missed = may_be_held ? max(lost_time(download, elapsed), -elapsed) : 0;
+	__s64 missed = may_be_held ? missed_time(download, elapsed) : 0;
 	bool may_misread = may_misread_window(download, missed > tolerated);
 	bool is_held = may_be_held && (!cycle->had_room || may_misread);
 	__s64 least = remember_pause(download, is_held && !is_batch ? pause : 0, now);
@@ -98,6 +111,11 @@ static __always_inline void follow_data(struct __sk_buff *skb, struct segment *s
 	struct connection *connection = download->connection;
 
 	__sync_fetch_and_add(&download->pod->bounded_bytes, segment->wire_bytes);
+	/* After a long rest the cycle says nothing, and its times may have wrapped. */
+	if (connection->cycle.began && (__u32)segment->now - connection->cycle.began > MAX_CYCLE_TIME) {
+		connection->cycle.began = 0;
+		connection->extra_time = max(connection->extra_time, 0) >> 1;
+	}
 	if (!ends_cycle(skb, segment, connection, flight_time(download)))
 		return;
 	if (connection->cycle.began && segment->now < download->settings->expires)

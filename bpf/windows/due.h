@@ -8,12 +8,13 @@
 /* Of several equal pods, one is always a little faster in a single epoch. So only this much of its rate is due. */
 #define FASTEST_PERCENT 93
 
-/* A pod has waited if its data spent this part of the flight time on the node, or this many queue times. A few GSO
- * packets also meet on a link with room.
+/* Data counts as having waited on the node from a quarter of its flight time, or from four queue times. A shorter wait
+ * also occurs on a link with room, when a few GSO packets meet.
  */
 #define WAITING_PART 4
+#define WAITING_QUEUE_TIMES 4
 
-/* A backend serves a pod one GSO packet at a time. So only a longer queue shows that the pod misses no turn. */
+/* A backend serves the pods in turn, one GSO packet each. A pod with more than this in its queue is ready for every turn. */
 #define STANDING_BYTES (96 << 10)
 
 /* The bounded connections are due this percentage of their pod's traffic. Its other traffic, such as QUIC, fills the
@@ -23,9 +24,10 @@
 
 /* Return the part of the `elapsed` time that the pod has lost, which is negative if it had more than its due.
  *
- * - Its level as a whole could have had more. If the pod's data waited on the node, the cause is the pod's limit,
- *   headroom or another level instead, and the window was larger than necessary by that wait.
- * - It had less than its level's fastest pod, unless it missed no turn.
+ * - Its level as a whole got less than the level's rate. That does not count if the pod's data waited on the node, because
+ *   the backend has then held the pod back, for example by its limit.
+ * - It got less than the fastest pod in its level. That does not count if it always had data in its queue. Its window
+ *   was then larger than necessary, by the time that the data waited.
  * - Its other traffic crowded out the bounded connections.
  */
 static __always_inline __s64 lost_time(const struct download *download, __s64 elapsed)
@@ -43,7 +45,7 @@ static __always_inline __s64 lost_time(const struct download *download, __s64 el
 
 	if (bounded_bytes < due_bounded_bytes)
 		return elapsed - elapsed * bounded_bytes / due_bounded_bytes;
-	if (wait > min(flight_time(download) / WAITING_PART, WAITING_PART * download->settings->queue_time))
+	if (wait > min(flight_time(download) / WAITING_PART, WAITING_QUEUE_TIMES * download->settings->queue_time))
 		lost = 0;
 	if (queued_bytes > STANDING_BYTES)
 		return min(lost, -wait);

@@ -15,7 +15,7 @@
 /* The bucket holds the queue time, or this part of the round trip. A distant sender needs that many round trips to start. */
 #define ROUND_TRIP_PART 8
 
-/* It also holds the time for which the pod has delayed its ACK, up to this many times as much. */
+/* A slow reader's ACKs come in clumps. For them, the bucket grows by the ACK's delay, up to this many times its size. */
 #define MAX_DELAY_FACTOR 4
 
 static __always_inline void add_credit(const struct download *download, __u64 now)
@@ -43,7 +43,10 @@ static __always_inline __s64 paced_window(const struct download *download, __s64
 {
 	__s64 before = download->connection->window;
 	__s64 window = min(desired, max(before + max(download->level->credit - new_bytes, 0), least));
+	__u64 advance = max(new_bytes + window - before, 0);
+	__u64 round_trip = download->connection->round_trip;
 
-	download->level->credit -= max(new_bytes + window - before, 0);
+	/* The queue's part of a window needs no credit, so it takes none. Otherwise near senders could starve distant ones. */
+	download->level->credit -= advance * round_trip / (round_trip + download->settings->queue_time ?: 1);
 	return window;
 }

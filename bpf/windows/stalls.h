@@ -18,6 +18,12 @@
 #define MIN_SILENCE (35 * MILLISECOND)
 #define MAX_SILENCE (10 * SECOND)
 
+/* A distant sender is silent for a round trip anyway. */
+static __always_inline bool is_timers_silence(const struct connection *connection, __s32 silence)
+{
+	return silence >= (__s64)MIN_SILENCE + connection->round_trip;
+}
+
 /* Check whether the current flight has the size of the last, within a quarter. */
 static __always_inline bool repeats_flight(const struct connection *connection)
 {
@@ -36,7 +42,7 @@ static __always_inline void note_own_packet(const struct segment *segment, struc
 	bool is_prompt_ack = ahead(bpf_ntohl(segment->tcp.ack_seq), connection->ack) > connection->segment_bytes;
 	bool is_suspect = connection->has_repeated_flight && repeats_flight(connection);
 
-	if (is_request && silence >= (__s32)MIN_SILENCE)
+	if (is_request && is_timers_silence(connection, silence))
 		connection->trial_began = 0;
 	/* The ebpf backend's mode `hold` delays the ACK instead of the data, so the silence may not even have begun. */
 	if (silence > 0 && (is_request || is_prompt_ack || is_suspect))
@@ -58,7 +64,7 @@ static __always_inline void note_peers_packet(const struct segment *segment, str
 		return;
 	connection->silent_since = segment->now + segment->wait;
 	connection->has_request = false;
-	if (silence >= (__s32)MIN_SILENCE) {
+	if (is_timers_silence(connection, silence)) {
 		bool may_be_stall = silence <= MAX_SILENCE && connection->is_lowered && connection->flight_bytes <= offered_bytes;
 		/* The sender has waited for a timeout, because the node had dropped this data. */
 		bool was_dropped = segment->payload_bytes && segment->is_repeated;
