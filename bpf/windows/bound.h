@@ -30,12 +30,14 @@
 #define DOUBLING_TIME (8 * MILLISECOND)
 
 /* Linux sends no ACK while a program does not read. A window that lasts through a long pause would fill the link's queue,
- * so a job in L2 gets none. In the other groups, a window lasts through the longest pause of about the last second.
+ * so the rule leaves such pauses out. Outside L2, a reader gets such a window for a while if its pauses come so close
+ * together that they would cost it a tenth of its time.
  */
-#define BATCH_GROUP 2
-#define MAX_BATCH_PAUSE (20 * MILLISECOND)
+#define LONG_PAUSE (20 * MILLISECOND)
 #define MAX_PAUSE (50 * MILLISECOND)
-#define PAUSE_MEMORY SECOND
+#define PAUSE_PART 10
+#define PAUSE_MEMORY (2 * SECOND)
+#define BATCH_GROUP 2
 
 #define MAX_CYCLE_TIME (4 * SECOND)
 
@@ -60,16 +62,20 @@ static __always_inline bool may_misread_window(const struct download *download, 
 	       100ULL * connection->turnaround <= allowed_percent * connection->unraised_turnaround;
 }
 
-/* Return the least extra time that the reader's pauses call for. `pause` is 0 unless it has held the sender up. */
-static __always_inline __s64 remember_pause(const struct download *download, __u32 pause, __u32 now)
+/* Return the least extra time. `long_pause` is 0 unless such a pause of the reader has held the sender up. */
+static __always_inline __s64 least_extra_time(const struct download *download, __u64 long_pause, __u32 now)
 {
 	struct connection *connection = download->connection;
+	__u32 since_pause = now - connection->paused_at;
 
-	if (pause > flight_time(download) || now - connection->paused_at > PAUSE_MEMORY) {
-		connection->pause = pause > flight_time(download) ? min(pause, MAX_PAUSE) : 0;
+	if (since_pause > PAUSE_MEMORY)
+		connection->covered_pause = 0;
+	if (long_pause && download->pod->group != BATCH_GROUP) {
+		if (since_pause < PAUSE_PART * long_pause)
+			connection->covered_pause = min(long_pause, MAX_PAUSE);
 		connection->paused_at = now;
 	}
-	return connection->pause ?: -(__s64)connection->round_trip;
+	return connection->covered_pause ?: -(__s64)connection->round_trip;
 }
 
 /* Return the pod's lost time, as far as this connection should make up for it. A connection with less than its equal part
@@ -88,13 +94,13 @@ static __always_inline void adjust_extra_time(const struct download *download, _
 	const struct cycle *cycle = &connection->cycle;
 	__u64 elapsed = max(ahead(now, cycle->began), 1);
 	__u32 pause = max(ahead(cycle->ack_sent, cycle->began) - queue_wait(connection, elapsed), 0);
-	bool is_batch = download->pod->group == BATCH_GROUP;
-	bool may_be_held = connection->is_at_bound && !cycle->has_paused && !(is_batch && pause > MAX_BATCH_PAUSE);
+	bool has_long_pause = pause > LONG_PAUSE;
+	bool may_be_held = connection->is_at_bound && !cycle->has_paused;
 	__s64 tolerated = elapsed * TOLERATED_PERCENT / 100;
-	__s64 missed = may_be_held ? missed_time(download, elapsed) : 0;
+	__s64 missed = may_be_held && !has_long_pause ? missed_time(download, elapsed) : 0;
 	bool may_misread = may_misread_window(download, missed > tolerated);
 	bool is_held = may_be_held && (!cycle->had_room || may_misread);
-	__s64 least = remember_pause(download, is_held && !is_batch ? pause : 0, now);
+	__s64 least = least_extra_time(download, is_held && has_long_pause ? pause : 0, now);
 	__s64 lost = is_held ? missed : 0;
 	__s64 excess = connection->extra_time > 0 ? lost - tolerated : lost;
 	/* BPF has no signed division. */
