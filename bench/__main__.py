@@ -32,7 +32,7 @@ from bench.cluster.quota import cluster_quota, cluster_refusals
 from bench.cluster.reviews import cluster_reviews
 from bench.cluster.scale import cluster_scale
 from bench.compare import command as comparison
-from bench.downloads.cases import downloads
+from bench.downloads.cases import downloads, own_messages
 from bench.guarantees import bottleneck_picture
 from bench.guarantees.bbr import bbr
 from bench.guarantees.bottleneck import bottleneck
@@ -80,6 +80,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "rack": rack,
     "windows": windows,
     "downloads": downloads,
+    "own-messages": own_messages,
     "programs": programs,
     "scenarios": scenarios,
     "onset": onset,
@@ -140,6 +141,7 @@ LONG = frozenset(
         "loop-cost",
         "measure",
         "node-pods",
+        "own-messages",
         "programs",
         "rack",
         "scenarios",
@@ -162,6 +164,7 @@ WITH_CASES = (
     "measure",
     "node-pods",
     "onset",
+    "own-messages",
     "programs",
     "rack",
     "scenarios",
@@ -265,8 +268,8 @@ def _parser() -> argparse.ArgumentParser:
         metavar="COMMIT",
         type=_commit,
         help="a commit to run beside the working tree: its ebpf in service, "
-        "and its daemon in rack, downloads, edge-cost, status-cost (default there: the last release), "
-        "windows (default there: windows off), programs (default there: 0.8.0) and loop-cost (default there: 0.4.0)",
+        "and its daemon in rack, downloads, own-messages, edge-cost, status-cost (default there: the last release), "
+        "windows (default there: windows off), programs (default there: 0.9.0) and loop-cost (default there: 0.4.0)",
     )
     parser.add_argument(
         "--first-seed",

@@ -8,8 +8,10 @@ from itertools import product
 from statistics import median
 from typing import NamedTuple
 
+from bench.downloads.own_messages import RECEIVERS, Receiver
+from bench.downloads.own_messages import measure as time_own_messages
 from bench.downloads.running import Load, measure
-from bench.harness.figures import Figure, at_most, number
+from bench.harness.figures import Figure, at_least, at_most, number
 from bench.harness.options import Options, say
 from bench.service.shapers import BACKENDS, ONE_TIN, STOCK, at_commit
 from netqos.model.levels import Level
@@ -17,6 +19,9 @@ from netqos.testing.states import G, M
 from testbed.namespaces.batch_jobs import Job
 from testbed.namespaces.rack_lines import RACK
 from testbed.vm.calls import in_virtual_time
+
+_KEPT_PART = 0.95
+"""A job must keep this part of the rate that it has with the commit of `--base`."""
 
 _HTTPS, _NFS = 443, 2049
 _RACK_5G = replace(RACK, rate_bps=5 * G, round_trip_us=150, buffer_bytes=1_200_000)
@@ -59,11 +64,24 @@ class Case(NamedTuple):
         return f"{self.load}, {self.shaper}"
 
 
+class OwnCase(NamedTuple):
+    """A receiver whose own messages are timed, and the shaper."""
+
+    receiver: Receiver
+    shaper: str
+
+    def __str__(self) -> str:
+        return f"{self.receiver}, {self.shaper}"
+
+
+def _netqos_shapers(options: Options) -> list[str]:
+    """Return the backends, after those of `--base`, from whose figures their targets follow."""
+    return [*(at_commit(shaper, options.base) for shaper in BACKENDS if options.base), *BACKENDS]
+
+
 def cases(options: Options) -> list[Case]:
     """Return the cases that the options select."""
-    shapers = [STOCK, ONE_TIN, *BACKENDS]
-    if options.base:
-        shapers += [at_commit(shaper, options.base) for shaper in BACKENDS]
+    shapers = [STOCK, ONE_TIN, *_netqos_shapers(options)]
     return options.chosen(
         Case(replace(load, job=load.job._replace(is_lasting=is_lasting)), shaper, target_ms)
         for (load, target_ms), is_lasting, shaper in product(TARGETS_MS.items(), (False, True), shapers)
@@ -76,12 +94,48 @@ def downloads(options: Options) -> list[Figure]:
     results = in_virtual_time(
         [partial(measure, case.load, case.shaper, seeds=options.runs) for case in chosen]
     )
+    percents_of: dict[tuple[Load, str], tuple[float, ...]] = {}
     figures = []
+    figure = partial(Figure, bench="downloads")
     for case, runs in zip(chosen, results, strict=True):
         p99s_ms, percents = zip(*runs, strict=True)
+        percents_of[case.load, case.shaper] = percents
         say(f"{case}: p99 {number(median(p99s_ms))} ms, the job has {number(median(percents))}%")
-        target = at_most(case.target_ms) if case.shaper in BACKENDS else None
-        figure = partial(Figure, bench="downloads")
-        figures.append(figure(what=f"{case}: the service's p99", unit="ms", runs=p99s_ms, target=target))
-        figures.append(figure(what=f"{case}: the job's part of the line", unit="%", runs=percents))
+        is_netqos = case.shaper in BACKENDS
+        before = (
+            percents_of.get((case.load, at_commit(case.shaper, options.base or ""))) if is_netqos else None
+        )
+        figures += [
+            figure(
+                what=f"{case}: the service's p99",
+                unit="ms",
+                runs=p99s_ms,
+                target=at_most(case.target_ms) if is_netqos else None,
+            ),
+            figure(
+                what=f"{case}: the job's part of the line",
+                unit="%",
+                runs=percents,
+                target=at_least(_KEPT_PART * median(before)) if before else None,
+            ),
+        ]
+    return figures
+
+
+def own_messages(options: Options) -> list[Figure]:
+    """Time each receiver's own messages in virtual time. With `--base`, they must be no slower than with that commit."""
+    pairs = product(RECEIVERS, _netqos_shapers(options))
+    chosen = options.chosen(OwnCase(receiver, shaper) for receiver, shaper in pairs)
+    results = in_virtual_time([partial(time_own_messages, *case, seeds=options.runs) for case in chosen])
+    medians_ms: dict[tuple[OwnCase, str], float] = {}
+    figures = []
+    for case, runs in zip(chosen, results, strict=True):
+        base_shaper = at_commit(case.shaper, options.base or "") if case.shaper in BACKENDS else ""
+        for name, times_ms in zip(("p50", "p99"), zip(*runs, strict=True), strict=True):
+            medians_ms[case, name] = median(times_ms)
+            before_ms = medians_ms.get((OwnCase(case.receiver, base_shaper), name))
+            target = at_most(before_ms) if before_ms else None
+            figures.append(
+                Figure(bench="own-messages", what=f"{case}: {name}", unit="ms", runs=times_ms, target=target)
+            )
     return figures

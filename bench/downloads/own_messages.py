@@ -37,15 +37,16 @@ class Receiver:
         return self.name
 
 
-RECEIVERS = (
-    Receiver("a service that receives 70% of the link", Demand(direction=Direction.RX, rate_bps=700 * M)),
-    Receiver(
-        "a database's reads from a volume beside a backup's",
-        Demand(direction=Direction.RX, rate_bps=50 * M, sizes={_PAGE_BYTES: 1}),
-        is_host=True,
-        job=Job(2, object_bytes=LARGE_BYTES, port=2049, is_lasting=True),
-    ),
+BUSY_SERVICE = Receiver(
+    "a service that receives 60% of the link", Demand(direction=Direction.RX, rate_bps=600 * M)
 )
+DATABASE = Receiver(
+    "a database's reads from a volume beside a backup's",
+    Demand(direction=Direction.RX, rate_bps=50 * M, sizes={_PAGE_BYTES: 1}),
+    is_host=True,
+    job=Job(2, object_bytes=LARGE_BYTES, port=2049, is_lasting=True),
+)
+RECEIVERS = (BUSY_SERVICE, DATABASE)
 
 
 def measure(receiver: Receiver, shaper: str, *, seeds: int) -> list[tuple[float, float]]:

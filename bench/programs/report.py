@@ -18,8 +18,8 @@ from netqos.rig.analysis import median
 from netqos.rig.namespaces import scratch_folder
 from testbed.vm.calls import in_virtual_time
 
-DEFAULT_BASE = "81c7cd99"
-"""The release 0.8.0."""
+DEFAULT_BASE = "f4939e02"
+"""The release 0.9.0."""
 
 Runs = Mapping[str, Sequence[Run]]
 """The runs of one case, by shaper."""

@@ -22,23 +22,15 @@
 
 #include "cycle.h"
 #include "due.h"
+#include "pauses.h"
 
 /* A raised window may lose this part of the time. So it shrinks again when it is no longer needed. */
 #define TOLERATED_PERCENT 3
 
-/* Losing this much time doubles the flight time. A longer cycle raises it by at most half, because its effect comes late. */
+/* Losing this much time doubles the flight time. One cycle raises it by at most half, because the effect comes late. */
 #define DOUBLING_TIME (8 * MILLISECOND)
 
-/* Linux sends no ACK while a program does not read. A window that lasts through a long pause would fill the link's queue,
- * so the rule leaves such pauses out. Outside L2, a reader gets such a window for a while if its pauses come so close
- * together that they would cost it a tenth of its time.
- */
-#define LONG_PAUSE (20 * MILLISECOND)
-#define MAX_PAUSE (50 * MILLISECOND)
-#define PAUSE_PART 10
-#define PAUSE_MEMORY (2 * SECOND)
-#define BATCH_GROUP 2
-
+/* A longer cycle means that the connection has rested, and its 32-bit times may have wrapped. It halves the extra time. */
 #define MAX_CYCLE_TIME (4 * SECOND)
 
 /* A sender that has had room for this many slow cycles in a row is past its slow start. */
@@ -62,22 +54,6 @@ static __always_inline bool may_misread_window(const struct download *download, 
 	       100ULL * connection->turnaround <= allowed_percent * connection->unraised_turnaround;
 }
 
-/* Return the least extra time. `long_pause` is 0 unless such a pause of the reader has held the sender up. */
-static __always_inline __s64 least_extra_time(const struct download *download, __u64 long_pause, __u32 now)
-{
-	struct connection *connection = download->connection;
-	__u32 since_pause = now - connection->paused_at;
-
-	if (since_pause > PAUSE_MEMORY)
-		connection->covered_pause = 0;
-	if (long_pause && download->pod->group != BATCH_GROUP) {
-		if (since_pause < PAUSE_PART * long_pause)
-			connection->covered_pause = min(long_pause, MAX_PAUSE);
-		connection->paused_at = now;
-	}
-	return connection->covered_pause ?: -(__s64)connection->round_trip;
-}
-
 /* Return the pod's lost time, as far as this connection should make up for it. A connection with less than its equal part
  * of the level's rate does not shrink below its formula, because the surplus is then another connection's.
  */
@@ -88,6 +64,7 @@ static __always_inline __s64 missed_time(const struct download *download, __s64 
 	return min(max(lost_time(download, elapsed), -min(most_gained, elapsed)), elapsed);
 }
 
+/* Apply the rule to the cycle that has just ended. */
 static __always_inline void adjust_extra_time(const struct download *download, __u32 now)
 {
 	struct connection *connection = download->connection;
@@ -107,7 +84,7 @@ static __always_inline void adjust_extra_time(const struct download *download, _
 	__s64 step = max(excess, -excess) * flight_time(download) / max(DOUBLING_TIME, 2 * elapsed);
 
 	connection->extra_time = min(max(connection->extra_time + (excess < 0 ? -step : step), least), SECOND);
-	if (is_held && lost <= tolerated)
+	if (is_held && !has_long_pause && lost <= tolerated)
 		download->pod->held_cycles++;
 }
 
@@ -117,7 +94,6 @@ static __always_inline void follow_data(struct __sk_buff *skb, struct segment *s
 	struct connection *connection = download->connection;
 
 	__sync_fetch_and_add(&download->pod->bounded_bytes, segment->wire_bytes);
-	/* After a long rest the cycle says nothing, and its times may have wrapped. */
 	if (connection->cycle.began && (__u32)segment->now - connection->cycle.began > MAX_CYCLE_TIME) {
 		connection->cycle.began = 0;
 		connection->extra_time = max(connection->extra_time, 0) >> 1;

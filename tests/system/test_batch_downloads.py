@@ -7,10 +7,10 @@ import pytest
 
 from bench.rack import running as rack
 from bench.rack.cases import BATCH_DOWNLOADS
-from bench.rack.loads import Neighbour
+from bench.rack.loads import Load, Neighbour, Work
 from bench.scenarios.agent import shaping, total_changes, warnings
 from bench.scenarios.model import BusyService, Scenario, Transfer
-from bench.service.shapers import BACKENDS
+from bench.service.shapers import BACKENDS, TC
 from bench.windows.cases import (
     DEAF_SENDER,
     ENDLESS_CONNECTIONS,
@@ -27,6 +27,7 @@ from netqos.testing.states import M
 from testbed.namespaces import open_loop
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.hop_line import add_line, network_for
+from testbed.namespaces.rack_lines import ZONE
 from testbed.waiting import eventually, pause
 
 pytestmark = [pytest.mark.kernel("virtual-time"), pytest.mark.serial]
@@ -46,6 +47,14 @@ def test_a_service_stays_fast_beside_fetches_and_bursts(load, shaper):
     for size, target_ms in BATCH_DOWNLOADS[load].items():
         times_ms = [time_ms for result in results for time_ms in result.times_ms(size)]
         assert percentile(times_ms, 99) <= target_ms
+
+
+@pytest.mark.timeout(600)
+def test_bursts_on_a_zones_link_delay_a_service_in_at_most_one_run_of_ten():
+    load = Load(ZONE, Work.GATHERS, Neighbour.BURSTY, Level.L2)
+    outcomes = rack.measure(load, TC, seeds=10).outcomes
+    p99s_ms = sorted(1000 * outcome.delays[open_loop.MEDIUM_BYTES].percentile_s(99) for outcome in outcomes)
+    assert p99s_ms[8] <= BATCH_DOWNLOADS[load][open_loop.MEDIUM_BYTES], p99s_ms
 
 
 @on_both

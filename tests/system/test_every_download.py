@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import pytest
 
+from bench.downloads import own_messages
 from bench.downloads import running as downloads
 from bench.downloads.cases import DISTANT_JOB, DISTANT_PULL, POD_IN_L1, PULL, VOLUME
 from bench.service.shapers import BACKENDS
@@ -22,7 +23,7 @@ from netqos.testing.states import M
 from testbed.namespaces import open_loop
 from testbed.namespaces.batch_jobs import Job, batch_job, batch_jobs
 from testbed.namespaces.hop_line import network_for
-from testbed.namespaces.rack_lines import Line, add_rack_line
+from testbed.namespaces.rack_lines import Line, add_rack_line, set_path
 from testbed.waiting import pause
 from tests.system.window_node import windows_of
 
@@ -60,11 +61,10 @@ def serve(rig, seconds):
 
 
 @contextlib.contextmanager
-def node(backend, total_bps):
+def node(backend, total_bps, *, line_percent=102, round_trip_us=1000):
     """Provide a rig whose link has a queue of 40 ms, and its daemon."""
-    line = Line(
-        kind="line", rate_bps=total_bps * 102 // 100, round_trip_us=1000, buffer_bytes=total_bps // 200
-    )
+    line_bps = total_bps * line_percent // 100
+    line = Line(kind="line", rate_bps=line_bps, round_trip_us=round_trip_us, buffer_bytes=total_bps // 200)
     with Rig(tuple(LEVELS), network=network_for(total_bps)) as rig, backend_sections(backend) as sections:
         add_rack_line(rig, line)
         node_settings = {"bandwidth": {"tx": total_bps, "rx": total_bps}, "hostIngress": "auto"}
@@ -88,6 +88,26 @@ def test_connections_that_were_opened_through_a_full_queue_soon_fit_their_true_r
             bytes_before = received_bytes()
             assert serve(rig, 2).percentile_s(95) <= 0.006
             assert 8 * (received_bytes() - bytes_before) / 2 >= 0.85 * total_bps
+
+
+def test_a_distant_download_of_the_host_keeps_its_share_beside_a_near_one_on_a_link_above_the_total():
+    total_bps = 200 * M
+    with node("tc", total_bps, line_percent=120, round_trip_us=200) as (rig, _):
+        set_path(rig, 8443, to_server="delay 20ms")
+        with batch_job(Job(1, port=2049), [rig.node], rig.wire):
+            serve(rig, 1)
+            with batch_jobs([(Job(1, "bbr", port=8443), [rig.node])], rig.wire) as received_bytes:
+                serve(rig, 2)
+                bytes_before = received_bytes()
+                serve(rig, 2)
+                assert 8 * (received_bytes() - bytes_before) / 2 >= 0.8 * total_bps / 2
+
+
+@pytest.mark.parametrize("shaper", BACKENDS)
+def test_a_databases_reads_from_a_volume_stay_fast_beside_a_backups(shaper):
+    """Without windows, their p50 is 4 ms."""
+    ((_p50_ms, p99_ms),) = own_messages.measure(own_messages.DATABASE, shaper, seeds=1)
+    assert p99_ms <= 2
 
 
 @on_both

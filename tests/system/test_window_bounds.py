@@ -49,8 +49,8 @@ def received_bps(rig):
 @pytest.mark.parametrize("has_timestamps", [True, False], ids=["timestamps", "no timestamps"])
 @pytest.mark.parametrize(
     ("percent", "chunk_bytes"),
-    [(20, None), (20, 8000), (20, 128_000), (0.9, 100_000)],
-    ids=["packets", "small writes", "large writes", "rare objects"],
+    [(20, None), (20, 8000), (20, 128_000), (50, 30_000), (0.9, 100_000)],
+    ids=["packets", "small writes", "large writes", "writes of almost a window", "rare objects"],
 )
 def test_a_stream_that_its_sender_paces_does_not_raise_its_pods_bound(
     backend, percent, chunk_bytes, has_timestamps

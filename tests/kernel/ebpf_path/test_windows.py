@@ -165,6 +165,21 @@ def test_a_distant_peer_behind_the_address_of_a_near_one_gets_the_window_that_it
     assert field == pytest.approx(32_000, rel=0.05)  # 30 ms and the queue time, at 1 MB/s
 
 
+@pytest.mark.kernel("virtual-time")
+@pytest.mark.timeout(3000)
+def test_a_window_still_grows_after_a_rest_that_wraps_the_programs_clock(programs):
+    connection = Connection(programs).connect()
+    settled_field(connection)
+    pause(40 * 60)
+    programs.lower(total_bps=100 * M, level_bps={Group.L2: 100 * M})
+    for _ in range(20):
+        window_bytes = connection.send() << 7
+        connection.received += window_bytes - SEGMENT_BYTES
+        pause(0.01)
+        connection.receive()
+    assert window_bytes > 100_000  # the queue time holds 25 kB
+
+
 def test_the_edge_goes_on_during_a_loss(programs):
     connection = Connection(programs).connect(syn_options(0))
     field = settled_field(connection)
@@ -231,6 +246,25 @@ def test_a_stall_ends_although_the_sender_answers_sooner_than_in_its_handshake(p
                 connection.receive()
             connection.send()
     assert programs.read(LOOPBACK).treated_bytes[Treatment.STALLED] > 0
+
+
+@pytest.mark.kernel("virtual-time")
+@pytest.mark.parametrize("timer_s", [0, 0.2], ids=["healthy", "stalled"])
+def test_a_distant_senders_round_trip_is_no_stall_but_its_timer_is(programs, timer_s):
+    round_trip_s = 0.08
+    connection = Connection(programs)
+    connection.send(SYN, options=syn_options(0))
+    pause(round_trip_s)
+    connection.receive(0, SYN | ACK, options=USUAL_OPTIONS)
+    fields = []
+    for _ in range(10):
+        fields.append(connection.send())
+        is_free = fields[-1] == SOCKETS_FIELD
+        pause(round_trip_s + (0 if is_free else timer_s))
+        for _ in range(10 if is_free else 2):
+            connection.receive()
+    assert (SOCKETS_FIELD in fields) == bool(timer_s)
+    assert (programs.read(LOOPBACK).treated_bytes[Treatment.STALLED] > 0) == bool(timer_s)
 
 
 @pytest.mark.kernel("virtual-time")
