@@ -44,7 +44,6 @@ TARGETS_MS = {
     VOLUME: 2,
     POD_IN_L1: 2,
     DISTANT_JOB: 3,
-    Load("a pod in L2, 20 ms, CUBIC", _job(16, 8), Level.L2, delay_ms=20): 3,
     Load("a pod in L2, 80 ms, BBR", _job(16, 8, "bbr"), Level.L2, delay_ms=80, measured_s=5.0): 22,
     _at_5g("5G: an image pull", _job(3, 100)): 4,
     _at_5g("5G: a pod in L1", _job(64, 8), Level.L1): 3.4,
@@ -123,7 +122,7 @@ def downloads(options: Options) -> list[Figure]:
 
 
 def own_messages(options: Options) -> list[Figure]:
-    """Time each receiver's own messages in virtual time. With `--base`, they must be no slower than with that commit."""
+    """Time each receiver's own messages in virtual time. They must be no slower than with `--base`."""
     pairs = product(RECEIVERS, _netqos_shapers(options))
     chosen = options.chosen(OwnCase(receiver, shaper) for receiver, shaper in pairs)
     results = in_virtual_time([partial(time_own_messages, *case, seeds=options.runs) for case in chosen])

@@ -42,7 +42,7 @@ static __always_inline void add_credit(const struct download *download, __u64 no
 static __always_inline __s64 paced_window(const struct download *download, __s64 desired, __s64 least, __s64 new_bytes)
 {
 	__s64 before = download->connection->window;
-	__s64 window = min(desired, max(before + max(download->level->credit - new_bytes, 0), least));
+	__s64 window = min(desired, max(before + max(download->level->credit, 0), least));
 	__u64 advance = max(new_bytes + window - before, 0);
 	__u64 round_trip = download->connection->round_trip;
 
