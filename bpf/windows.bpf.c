@@ -38,9 +38,14 @@ static __always_inline struct segment *begin(struct __sk_buff *skb)
 /* Fill in `download` apart from the connection, and return false if the device is not a receiver's. */
 static __always_inline bool find_pod(const struct segment *segment, struct download *download)
 {
+	const __u32 *group;
+
 	download->pod = bpf_map_lookup_elem(&nq_pods, &segment->key.device);
 	if (!download->pod)
 		return false;
+	group = bpf_map_lookup_elem(&nq_groups, &segment->key.device);
+	if (group && *group != download->pod->group)
+		download->pod->group = *group;
 	download->settings = bpf_map_lookup_elem(&nq_settings, &download->pod->group);
 	if (!download->settings)
 		return false;

@@ -69,8 +69,7 @@ static __always_inline void send_keep_alive(struct __sk_buff *skb, struct segmen
 	__be16 window = segment->tcp.window;
 	__be32 acked_sequence = bpf_htonl(connection->peers_ack - 1);
 
-	if (connection->keep_alive_bytes < FIRST_KEEP_ALIVE_BYTES || !connection->is_lowered || segment->payload_bytes ||
-	    segment->tcp.fin)
+	if (connection->keep_alive_bytes < FIRST_KEEP_ALIVE_BYTES || !connection->is_lowered || segment->payload_bytes)
 		return;
 	connection->keep_alive_bytes = FIRST_KEEP_ALIVE_BYTES - KEEP_ALIVE_INTERVAL_BYTES;
 	segment->tcp.seq = acked_sequence;

@@ -28,12 +28,12 @@
 /* The receiver of the connections that are left alone. It is no ifindex either. */
 #define NO_RECEIVER 0
 
-/* What a connection's ports say about it. `Service` in agent/netqos/model/host_receivers.py explains each. */
-enum service { OTHER_SERVICE, PULL, CONTROL };
+/* What a connection's ports say about it. `PortKind` in agent/netqos/model/host_receivers.py explains each. */
+enum port_kind { OTHER_PORT, PULL, CONTROL };
 
 /* The cgroup 0 stands for all cgroups without an entry. */
 struct owner_key {
-	__u64 cgroup, service;
+	__u64 cgroup, port_kind;
 };
 
 struct host_start {
@@ -232,14 +232,14 @@ static __always_inline bool is_control_port(__be16 port)
 	return port == bpf_htons(2379) || port == bpf_htons(2380) || port == bpf_htons(6443) || port == bpf_htons(10250);
 }
 
-static __always_inline enum service service_of(const struct connection_key *key)
+static __always_inline enum port_kind port_kind_of(const struct connection_key *key)
 {
 	if (is_control_port(key->pod_port) || is_control_port(key->peer_port) || key->pod_port == bpf_htons(22))
 		return CONTROL;
 	/* netqos.model.host_ingress has the same ports. */
 	if (key->peer_port == bpf_htons(80) || key->peer_port == bpf_htons(443) || key->peer_port == bpf_htons(5000))
 		return PULL;
-	return OTHER_SERVICE;
+	return OTHER_PORT;
 }
 
 /* Return the receiver that the agent has named for the deepest known cgroup around an outgoing packet's socket. */
@@ -252,7 +252,7 @@ static __always_inline __u32 choose_receiver(struct __sk_buff *skb, struct segme
 	if (!buffers)
 		return NO_RECEIVER;
 	owner = &buffers->owner;
-	owner->service = service_of(&segment->key);
+	owner->port_kind = port_kind_of(&segment->key);
 #pragma unroll
 	for (int depth = MAX_CGROUP_DEPTH; depth > 0; depth--) {
 		owner->cgroup = bpf_skb_ancestor_cgroup_id(skb, depth);

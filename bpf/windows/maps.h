@@ -60,9 +60,12 @@ struct level {
 /* Whether a download is bounded, or why it is left alone. `Treatment` in agent/netqos/model/windows.py explains each. */
 enum treatment { BOUNDED, NO_SERVICE, NOT_TCP, UNKNOWN_SCALE, TABLE_FULL, OPTIONS, IGNORED, STALLED, TREATMENTS };
 
-/* A pod, by the ifindex of its host-side device. The agent writes `has_ingress_qdisc` and `group`, and reads the next two. */
+/* A pod, by the ifindex of its host-side device. The agent adds it with `has_ingress_qdisc`, and from then on only reads it,
+ * because a write would replace the whole entry, and lose what the programs have counted meanwhile.
+ */
 struct pod {
-	__u32 has_ingress_qdisc, group;
+	__u32 has_ingress_qdisc;
+	__u32 group;       /* find_pod() copies it from nq_groups */
 	__u64 held_cycles; /* in which the pod took all that was due to it */
 	__u64 treated_bytes[TREATMENTS];
 	__s64 entries; /* added to nq_connections, less those that the programs have deleted */
@@ -201,6 +204,7 @@ MAP(nq_settings, BPF_MAP_TYPE_ARRAY, __u32, struct settings, GROUPS);
 MAP(nq_level, BPF_MAP_TYPE_ARRAY, __u32, struct level, GROUPS);
 MAP(nq_origins, BPF_MAP_TYPE_HASH, __u32, __u32, DEVICES);
 MAP(nq_pods, BPF_MAP_TYPE_HASH, __u32, struct pod, PODS);
+MAP(nq_groups, BPF_MAP_TYPE_HASH, __u32, __u32, PODS); /* each pod's group */
 MAP(nq_devices, BPF_MAP_TYPE_HASH, __be32[4], __u32, ADDRESSES); /* each address's host-side device, for in_pod() */
 MAP(nq_max_entries, BPF_MAP_TYPE_HASH, __u32, __s64, PODS); /* the limit of each pod's `entries` */
 MAP(nq_paths, BPF_MAP_TYPE_LRU_HASH, struct path_key, struct path, PATHS);

@@ -127,6 +127,17 @@ def test_host_ingress_off_leaves_the_hosts_connections_alone():
         assert is_left_alone(rig, port=PULL)
 
 
+def test_the_windows_are_unavailable_if_no_device_takes_the_programs():
+    with host_node(hook="clsact", levels={"service": Level.L1}) as (rig, daemon):
+        rig.node.run(["tc", "qdisc", "add", "dev", rig.uplink, "ingress"])
+        daemon.start(timeout_s=120)
+        wait_until(lambda: daemon.client.get("/v1/node")["window_problems"])
+        (problem,) = daemon.client.get("/v1/node")["window_problems"]
+        assert "no clsact qdisc" in problem
+        windows = daemon.client.get("/v1/status")["receive_windows"]
+        assert (windows["state"], windows["reason"]) == ("unavailable", problem)
+
+
 def test_pulls_that_auto_does_not_shape_are_bounded_too():
     """With tc, `auto` shapes nothing above 10G. The bound is then 875 kB."""
     with host_node() as (rig, daemon):
@@ -151,6 +162,24 @@ def test_the_host_is_left_alone_while_a_process_may_carry_the_pods_traffic():
             rig.node.run(["ip", *command.split()])
         wait_until(lambda: is_left_alone(rig, port=NFS))
         expect_bounded(rig, rig.pod("job"))
+
+
+@pytest.mark.kernel("tun")
+def test_a_download_in_l1_that_a_tun_device_leaves_unbounded_is_reported():
+    with host_node(levels={"service": Level.L1}) as (rig, daemon):
+        for command in ("tuntap add vpn0 mode tun", "link set vpn0 up", "route add 10.200.0.0/16 dev vpn0"):
+            rig.node.run(["ip", *command.split()])
+        configure(daemon, hostIngress="l1")
+        daemon.start(timeout_s=120)
+
+        def is_counted():
+            assert is_left_alone(rig, port=NFS)
+            return daemon.client.get("/v1/status")["receive_windows"]["bounded_share"] == 0
+
+        wait_until(is_counted)
+        windows = daemon.client.get("/v1/explain/host:downloads")["receive_windows"]
+        assert [part["cause"] for part in windows["left_alone"]] == ["host"]
+        assert "left alone" in windows["node"]["reason"]
 
 
 @on_both

@@ -12,8 +12,8 @@ ANY_CGROUP: Final = 0
 """Stands for the cgroups that are not listed, and for all sockets under cgroup v1."""
 
 
-class Service(enum.IntEnum):
-    """What a connection's ports say about it: `enum service` of bpf/windows/host.h."""
+class PortKind(enum.IntEnum):
+    """What a connection's ports say about it: `enum port_kind` of bpf/windows/host.h."""
 
     OTHER = 0
     PULL = 1
@@ -22,5 +22,8 @@ class Service(enum.IntEnum):
     """It has a port of etcd, the API server or the kubelet at either end, or the node has accepted it for SSH."""
 
 
-Owners = Mapping[tuple[int, Service], PodUid | None]
-"""A connection's receiver by cgroup id and service, or None to leave it alone. The deepest listed cgroup counts."""
+Service = PortKind
+"""The name under which bench/packet_cost/uplink_windows.py imports it."""
+
+Owners = Mapping[tuple[int, PortKind], PodUid | None]
+"""A connection's receiver by cgroup id and port kind, or None to leave it alone. The deepest listed cgroup counts."""

@@ -18,7 +18,7 @@ from netqos.host.windows.uplinks import NodeWindowPrograms
 from netqos.linux.ebpf import tcx
 from netqos.linux.ebpf.syscall import Map
 from netqos.model.host_ingress import PULL_PORTS, THIN_BURST_BYTES, THIN_BYTES_PER_S
-from netqos.model.host_receivers import ANY_CGROUP, Service
+from netqos.model.host_receivers import ANY_CGROUP, PortKind
 from netqos.model.windows import Group, Treatment
 from netqos.rig.networks import NETWORKS, NODE, OUTSIDE, SECOND_WIRE, SERVICES, WIRE, Network
 from netqos.rig.node import Rig
@@ -37,9 +37,9 @@ ETHERNET = 14
 
 def owners_of(cgroup_id, *, pulls, others):
     return {
-        (cgroup_id, Service.PULL): pulls,
-        (cgroup_id, Service.OTHER): others,
-        (cgroup_id, Service.CONTROL): None,
+        (cgroup_id, PortKind.PULL): pulls,
+        (cgroup_id, PortKind.OTHER): others,
+        (cgroup_id, PortKind.CONTROL): None,
     }
 
 
@@ -332,14 +332,14 @@ def test_connections_that_were_fast_and_are_idle_make_room_for_a_download(node):
     with contextlib.ExitStack() as stack:
         idle = [stack.enter_context(node.download()) for _ in range(QUOTA)]
         idle[0].window_after(200_000)
-        node.make_room(time.monotonic() + 2 * uplinks.IDLE_S)
+        node.make_room(time.monotonic() + 2 * uplinks.CROWDED_IDLE_S)
         assert node.count("nq_connections") == 1
         for download in idle:
             download.window_after(200_000)
         with node.download() as download:
             assert download.window_after() > LOW_BYTES
             assert node.received("rest", Treatment.TABLE_FULL) > 500_000
-            node.make_room(time.monotonic() + 2 * uplinks.IDLE_S)
+            node.make_room(time.monotonic() + 2 * uplinks.CROWDED_IDLE_S)
             assert download.window_after() < LOW_BYTES
         assert idle[0].window_after() < LOW_BYTES
 

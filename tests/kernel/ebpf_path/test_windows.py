@@ -83,6 +83,23 @@ def test_a_receiver_follows_the_lease_of_its_group_and_keeps_its_connections(pro
     assert settled_field(connection) == SOCKETS_FIELD
 
 
+def test_a_connection_that_opens_while_the_group_changes_counts_towards_the_quota(programs, monkeypatch):
+    write = Map.set
+
+    def connect_and_write(*arguments):
+        Connection(programs).connect()
+        write(*arguments)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Map, "set", connect_and_write)
+        programs.set_groups({LOOPBACK: Group.L1})
+    connections = Map(programs.descriptors["nq_connections"])
+    assert len(connections.items()) == 1
+    for port in range(1000, 1000 + QUOTA):
+        Connection(programs, port=port).connect()
+    assert len(connections.items()) == QUOTA
+
+
 @pytest.mark.kernel("virtual-time")
 @pytest.mark.parametrize(("wait_ms", "is_held"), [(0, False), (1, True)])
 def test_a_queue_as_short_as_early_drops_leave_it_ends_a_large_bounds_growth(programs, wait_ms, is_held):

@@ -17,7 +17,7 @@ MB = 1_000_000
 DOWNLOADS = {
     NAMED["prod/db"].uid: {Treatment.BOUNDED: 30 * MB, Treatment.NO_SERVICE: 10 * MB},
     DOWNLOADS_UID: {Treatment.BOUNDED: 40 * MB},
-    REST_OF_HOST_UID: {Treatment.BOUNDED: 10 * MB, Treatment.NOT_TCP: 10 * MB},
+    REST_OF_HOST_UID: {Treatment.BOUNDED: 10 * MB, Treatment.OPTIONS: 10 * MB},
 }
 REPORT = WindowReport(state=State.ACTIVE, reason="", pods=DOWNLOADS, receivers=frozenset(DOWNLOADS))
 
@@ -34,7 +34,7 @@ def output(capsys, report, line, host_level=Level.L1):
         ("explain prod/db", ["cover 75% of its recent download", "25% is left alone: nobody else"]),
         (
             "explain host:downloads",
-            ["cover 100% of its recent download", "cover 50% of the host's unshaped ingress", "QUIC"],
+            ["cover 100% of its recent download", "cover 50% of the host's unshaped TCP downloads", "MPTCP"],
         ),
     ],
 )

@@ -36,7 +36,7 @@ def show_pod_windows(screen: Screen, windows: Json | None, *, shows_all: bool) -
         screen.line()
         screen.prose("receive windows have nothing to do, because it has not downloaded lately", hang=2)
     if unshaped := windows.get("unshaped"):
-        _show_coverage(screen, unshaped, "the host's unshaped ingress")
+        _show_coverage(screen, unshaped, "the host's unshaped TCP downloads")
 
 
 def _show_coverage(screen: Screen, coverage: Json, subject: str) -> None:

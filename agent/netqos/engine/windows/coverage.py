@@ -1,4 +1,8 @@
-"""Sum up how the receivers' recent downloads were treated."""
+"""Sum up how the receivers' recent downloads were treated.
+
+The backend has no counter for the rest of the host. So that receiver's downloads are only what the programs count:
+the TCP connections that have been fast, and that `host_owners` does not spare.
+"""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ from netqos.engine.node.critical import has_runtime
 from netqos.engine.windows.receivers import Receiver
 from netqos.model.desired import DesiredState
 from netqos.model.host_ingress import DOWNLOADS_UID, downloads_level, is_shaped
-from netqos.model.host_receivers import ANY_CGROUP, Owners, Service
+from netqos.model.host_receivers import ANY_CGROUP, Owners, PortKind
 from netqos.model.ids import PodUid
 from netqos.model.windows import REST_OF_HOST_UID
 
@@ -45,7 +45,8 @@ def host_owners(desired: DesiredState, receivers: Mapping[PodUid, Receiver]) -> 
         elif is_shaped(pod, desired):
             receiver = receivers.get(pod.uid)
             is_followed = receiver is not None and not receiver.exclusion and not receiver.is_service
-            owners |= {(pod.cgroup_id, service): pod.uid if is_followed else None for service in Service}
+            uid = pod.uid if is_followed else None
+            owners |= _host(pod.cgroup_id, pulls=uid, others=uid)
         else:
             owners |= _host(pod.cgroup_id, pulls=REST_OF_HOST_UID, others=REST_OF_HOST_UID)
     for path, cgroup_id in desired.critical_cgroups:
@@ -56,10 +57,10 @@ def host_owners(desired: DesiredState, receivers: Mapping[PodUid, Receiver]) -> 
 
 def _host(
     cgroup_id: int, *, pulls: PodUid | None, others: PodUid | None
-) -> dict[tuple[int, Service], PodUid | None]:
-    """Spare the control plane by its ports too, because it may run in any unit, such as the runtime's."""
+) -> dict[tuple[int, PortKind], PodUid | None]:
+    """Spare the control plane by its ports too, because it may run in any pod or unit, such as the runtime's."""
     return {
-        (cgroup_id, Service.PULL): pulls,
-        (cgroup_id, Service.OTHER): others,
-        (cgroup_id, Service.CONTROL): None,
+        (cgroup_id, PortKind.PULL): pulls,
+        (cgroup_id, PortKind.OTHER): others,
+        (cgroup_id, PortKind.CONTROL): None,
     }

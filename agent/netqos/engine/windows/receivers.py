@@ -26,8 +26,8 @@ from netqos.model.windows import REST_OF_HOST_UID, Group, Treatment
 class Receiver(NamedTuple):
     """A receiver's level, and the reason why the programs do not follow it, if there is one.
 
-    A receiver that `is_service` is in L1 or L0, and has not been heavy. Only the host's are followed, so that their
-    connections are not mistaken for those of the host's other receivers. They keep their windows.
+    A receiver that `is_service` is a host-network pod or host workload in L1 or L0 that has a class of its own, and
+    has not been heavy. `host_owners` gives its connections to no receiver, so they keep their windows.
     """
 
     level: Level
@@ -62,7 +62,7 @@ def choose(
         if host_level is not None:
             receivers[DOWNLOADS_UID] = Receiver(host_level)
         receivers[REST_OF_HOST_UID] = Receiver(Level.L0)
-    elif host_level is Level.L2:
+    elif host_level is Level.L2 or (host_level is not None and not only_l2):
         receivers[DOWNLOADS_UID] = Receiver(host_level, Treatment.HOST)
     return receivers
 

@@ -45,8 +45,6 @@ _CONNECTION: Final = struct.Struct("=4xIQ")
 _ESTABLISHED: Final = 3  # enum stage
 _POD: Final = struct.Struct(f"=8xQ{len(COUNTED)}Q")
 _ENTRIES: Final = struct.Struct("=q")  # follows `_POD`
-_NEW_POD: Final = struct.Struct("=II")
-_GROUP_OFFSET: Final = 4
 _ADDRESS_BYTES: Final = 16
 _U64: Final = struct.Struct("=Q")
 _US_PER_S: Final = 1_000_000
@@ -68,7 +66,7 @@ class InnerHook(NamedTuple):
 
 
 class WindowPrograms(PodPrograms):
-    """The programs on the devices of L2's pods."""
+    """The programs on the devices of the pods that are receivers."""
 
     PURPOSE = "window"
     OBJECT_FILE = Path(__file__).with_name("windows.bpf.o")
@@ -110,13 +108,11 @@ class WindowPrograms(PodPrograms):
     def set_groups(self, groups: Mapping[int, Group]) -> None:
         """Put the receivers into these groups, by their keys in `nq_pods`. Call it before a receiver is added.
 
-        A receiver that changes its group keeps its connections. Its counters miss the packets that arrive meanwhile.
+        A receiver that changes its group keeps its connections.
         """
         for key, group in groups.items() - self._groups.items():
-            if self._objects and (value := self._map("nq_pods").get(U32.pack(key))):
-                pod = bytearray(value)
-                U32.pack_into(pod, _GROUP_OFFSET, group)
-                self._map("nq_pods").set(U32.pack(key), bytes(pod))
+            if key in self.attached:
+                self._map("nq_groups").set(U32.pack(key), U32.pack(group))
         self._groups = dict(groups)
 
     def lower(self, *, total_bps: int, level_bps: Mapping[Group, int]) -> None:
@@ -190,12 +186,13 @@ class WindowPrograms(PodPrograms):
             key = ipaddress.ip_address(address).packed.rjust(_ADDRESS_BYTES, b"\0")
             self._map("nq_devices").set(key, U32.pack(index))
         self._write_quota(index)
-        pod = _NEW_POD.pack(index in self._beside_ingress_qdisc, self._groups[index])
-        self._map("nq_pods").set(U32.pack(index), pod)
+        self._map("nq_groups").set(U32.pack(index), U32.pack(self._groups[index]))
+        self._map("nq_pods").set(U32.pack(index), U32.pack(index in self._beside_ingress_qdisc))
 
     def _delete_entries(self, devices: AbstractSet[int]) -> None:
         for index in devices:
             self._map("nq_pods").delete(U32.pack(index))
+            self._map("nq_groups").delete(U32.pack(index))
             self._map("nq_max_entries").delete(U32.pack(index))
             del self._expired[index]
         addresses = self._map("nq_devices")

@@ -21,7 +21,7 @@ from netqos.linux.network.link_kinds import OVERLAY_KINDS
 from netqos.model.host_receivers import Owners
 from netqos.model.ids import PodUid
 
-IDLE_S: Final = 1.0
+CROWDED_IDLE_S: Final = 1.0
 """A connection that has been idle for this long gives up its entry if its receiver is short of them."""
 
 _FIRST_KEY: Final = 1 << 31
@@ -66,6 +66,11 @@ class NodeWindowPrograms(WindowPrograms):
         self._uplinks: set[int] = set()
         """The keys of the map `nq_link_headers`."""
 
+    @property
+    def is_on_a_device(self) -> bool:
+        """Whether the programs run anywhere. The host's receivers are in `attached` even if no uplink is."""
+        return any(index < _FIRST_KEY for index in self.attached)
+
     def set_host(self, owners: Owners, headers: Mapping[int, int]) -> dict[int, PodUid]:
         """Let the next `watch` follow the host's connections on the devices of `link_headers`.
 
@@ -99,7 +104,9 @@ class NodeWindowPrograms(WindowPrograms):
         """
         receivers = self.attached.intersection(self._keys.values())
         if crowded := {key for key in receivers if 4 * self._count_entries(key) >= 3 * self._quota}:
-            self._delete_connections(lambda key, _stage, seen_s: key in crowded and now_s - seen_s > IDLE_S)
+            self._delete_connections(
+                lambda key, _stage, seen_s: key in crowded and now_s - seen_s > CROWDED_IDLE_S
+            )
 
     def _hooks(self, index: int) -> list[tuple[Program, Device]]:
         if index in self._link_headers:
@@ -111,7 +118,10 @@ class NodeWindowPrograms(WindowPrograms):
             super()._add_entries(index)
 
     async def _attach(self, index: int) -> None:
-        """Let an uplink's programs begin together. A failure to attach them then costs the other uplinks nothing."""
+        """Attach a device's programs, and only then add an uplink to `nq_link_headers`, which starts both at once.
+
+        An uplink that fails to get them is thus never listed, and `_delete_entries` keeps the host's connections.
+        """
         await super()._attach(index)
         if index in self._link_headers:
             self._uplinks.add(index)

@@ -47,6 +47,7 @@ _NO_RECEIVER: Final = {
     WindowScope.L2: "no pod is in L2",
 }
 _NO_BYSTANDER: Final = "no download has another active receiver in the same or a higher level"
+_ALL_EXCLUDED: Final = "every receiver is left alone; `netqosctl explain` says why for each that downloads"
 
 _QUEUE_OBSTACLES: Final = {
     None: "the backend does not queue ingress yet",
@@ -106,7 +107,7 @@ class WindowMonitor(Monitor):
         if self._keys != keys:
             self._lease(group_of, ingress)
         is_active = is_lowering(group_of, active, heavy=ingress.heavy)
-        report = self._report(is_active=is_active, now_s=sources.clock.monotonic())
+        report = self._report(receivers, is_active=is_active, now_s=sources.clock.monotonic())
         self.report = replace(report, only_l2=only_l2, receivers=frozenset(measured))
         return self._pause_s
 
@@ -264,11 +265,11 @@ class WindowMonitor(Monitor):
         )
         await watch_and_log(programs, self._devices.keys(), origins(reading))
 
-    def _report(self, *, is_active: bool, now_s: float) -> WindowReport:
+    def _report(self, receivers: Mapping[PodUid, Receiver], *, is_active: bool, now_s: float) -> WindowReport:
         pods = self._coverage.downloads
         programs = self._programs
         problems = sorted(set(programs.problems.values()))
-        if problems and not programs.attached:
+        if problems and not programs.is_on_a_device:
             return WindowReport(
                 state=State.UNAVAILABLE, reason=problems[0], problems=tuple(problems), pods=pods
             )
@@ -276,9 +277,11 @@ class WindowMonitor(Monitor):
         has_unseen = any(Treatment.UNSEEN in downloads for downloads in pods.values())
         if has_unseen and not problems and now_s >= self._settled_s:
             problems.append(_UNSEEN)
+        are_all_excluded = all(receiver.exclusion for receiver in receivers.values())
+        standby_reason = _ALL_EXCLUDED if are_all_excluded else _NO_BYSTANDER
         return WindowReport(
             state=State.ACTIVE if is_active else State.STANDBY,
-            reason=gap if is_active else _NO_BYSTANDER,
+            reason=gap if is_active else standby_reason,
             problems=tuple(problems),
             can_adopt=programs.can_adopt,
             pods=pods,

@@ -36,7 +36,10 @@ class LeftAloneWire:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnshapedWindowsWire:
-    """How much of the host's recent unshaped ingress windows bound. `left_alone` has the rest, largest first."""
+    """How much of the host's recent unshaped TCP downloads windows bound. `left_alone` has the rest, largest first.
+
+    Other protocols, slow connections and the critical services that netqos spares are not counted.
+    """
 
     bounded_share: float
     left_alone: list[LeftAloneWire]

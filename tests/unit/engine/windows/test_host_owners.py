@@ -7,7 +7,7 @@ import pytest
 from netqos.engine.windows.host_owners import host_owners
 from netqos.engine.windows.receivers import choose
 from netqos.model.host_ingress import DOWNLOADS_UID
-from netqos.model.host_receivers import ANY_CGROUP, Service
+from netqos.model.host_receivers import ANY_CGROUP, PortKind
 from netqos.model.inputs import Tunnel
 from netqos.model.levels import Level
 from netqos.model.windows import REST_OF_HOST_UID
@@ -22,8 +22,8 @@ UNSHAPED = (REST_OF_HOST_UID, REST_OF_HOST_UID, None)
 def receivers_of(desired, cgroup_id=ANY_CGROUP, *, heavy=frozenset(), **options):
     """Return the receivers of a cgroup's pulls, its other downloads, and its connections to the control plane."""
     owners = host_owners(desired, choose(desired, heavy, only_l2=False, **options))
-    services = (Service.PULL, Service.OTHER, Service.CONTROL)
-    return tuple(owners.get((cgroup_id, service), owners.get((ANY_CGROUP, service))) for service in services)
+    kinds = (PortKind.PULL, PortKind.OTHER, PortKind.CONTROL)
+    return tuple(owners.get((cgroup_id, kind), owners.get((ANY_CGROUP, kind))) for kind in kinds)
 
 
 def auto(*pods, **changes):
@@ -69,10 +69,11 @@ def test_of_the_critical_units_only_those_with_a_runtime_have_a_receiver(unit, e
 @pytest.mark.parametrize(
     ("workload", "is_heavy", "expected"),
     [
-        (on_host("backup", L2), False, ("backup",) * 3),
+        (on_host("backup", L2), False, ("backup", "backup", None)),
         (on_host("backup", L2, L1), False, NOBODY),
         (on_host("proxy", L1), False, NOBODY),
-        (on_host("proxy", L1), True, ("proxy",) * 3),
+        (on_host("proxy", L1), True, ("proxy", "proxy", None)),
+        (on_host("storage/etcd-0", L1), True, ("storage/etcd-0", "storage/etcd-0", None)),
         (on_host("kube-system/csi-node-x", L0), False, UNSHAPED),
         (on_host("kube-system/etcd-node1", L0), True, NOBODY),
         (on_host("kube-system/kube-apiserver-node1", L1), True, NOBODY),

@@ -7,6 +7,7 @@ import pytest
 from netqos.engine.windows.receivers import Receiver, choose, groups, is_lowering
 from netqos.model.desired import NOTHING
 from netqos.model.host_ingress import DOWNLOADS_UID
+from netqos.model.inputs import Tunnel
 from netqos.model.levels import Level
 from netqos.model.windows import REST_OF_HOST_UID, Group, Treatment
 from tests.unit.engine.windows.nodes import node, pod
@@ -48,6 +49,13 @@ def test_the_host_has_a_receiver_for_each_class_and_one_for_the_rest():
 
 def test_host_ingress_off_leaves_the_hosts_connections_alone():
     assert choose(node(*ON_HOST), set(), only_l2=False) == {"backup": Receiver(L2, Treatment.HOST)}
+
+
+@pytest.mark.parametrize("level", [L1, L2])
+def test_the_hosts_downloads_count_as_left_alone_beside_a_tun_device(level):
+    desired = replace(node(host_ingress=level), tunnels=(Tunnel(name="vpn0", index=9, mtu=1400, kind="tun"),))
+    assert choose(desired, set(), only_l2=False) == {DOWNLOADS_UID: Receiver(level, Treatment.HOST)}
+    assert bool(choose(desired, set(), only_l2=True)) == (level is L2)
 
 
 def test_the_setting_l2_leaves_the_other_levels_and_the_host_alone():
