@@ -16,7 +16,7 @@ from bench.harness.figures import Figure, at_most, number
 from bench.harness.options import Options
 from netqos.host.windows.uplinks import NodeWindowPrograms
 from netqos.model.host_ingress import DOWNLOADS_UID
-from netqos.model.host_receivers import ANY_CGROUP, Owners, Service
+from netqos.model.host_receivers import ANY_CGROUP, Owners, PortKind
 from netqos.model.levels import Direction
 from netqos.model.windows import Group
 from netqos.rig.analysis import median
@@ -24,7 +24,7 @@ from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 
 _NETWORKS = ("routed", "routed-masquerade", "macvlan")
-_OWNERS: Owners = {(ANY_CGROUP, Service.PULL): DOWNLOADS_UID}
+_OWNERS: Owners = {(ANY_CGROUP, PortKind.PULL): DOWNLOADS_UID}
 _ETHERNET_HEADER_BYTES = 14
 _TURNS = 30
 _BATCHES = 20

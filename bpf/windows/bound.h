@@ -30,6 +30,9 @@
 /* Losing this much time doubles the flight time. One cycle raises it by at most half, because the effect comes late. */
 #define DOUBLING_TIME (8 * MILLISECOND)
 
+/* It also takes this many round trips. A pod loses a round trip between two objects, which must raise no window much. */
+#define DOUBLING_ROUND_TRIPS 8
+
 /* A longer cycle means that the connection has rested, and its 32-bit times may have wrapped. It halves the extra time. */
 #define MAX_CYCLE_TIME (4 * SECOND)
 
@@ -80,8 +83,9 @@ static __always_inline void adjust_extra_time(const struct download *download, _
 	__s64 least = least_extra_time(download, is_held && has_long_pause ? pause : 0, now);
 	__s64 lost = is_held ? missed : 0;
 	__s64 excess = connection->extra_time > 0 ? lost - tolerated : lost;
+	__u64 doubling_time = max(DOUBLING_TIME, excess > 0 ? (__u64)DOUBLING_ROUND_TRIPS * connection->round_trip : 0);
 	/* BPF has no signed division. */
-	__s64 step = max(excess, -excess) * flight_time(download) / max(DOUBLING_TIME, 2 * elapsed);
+	__s64 step = max(excess, -excess) * flight_time(download) / max(doubling_time, 2 * elapsed);
 
 	connection->extra_time = min(max(connection->extra_time + (excess < 0 ? -step : step), least), SECOND);
 	if (is_held && !has_long_pause && lost <= tolerated)

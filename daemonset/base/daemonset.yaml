@@ -108,7 +108,7 @@ spec:
             # No CPU limit: throttling would delay the control loop exactly when the node is busy.
             requests:
               cpu: 100m
-              memory: 112Mi
+              memory: 128Mi
             limits:
               memory: 256Mi
           volumeMounts:

@@ -34,7 +34,7 @@ config: {}
 resources:
   requests:
     cpu: 100m
-    memory: 112Mi
+    memory: 128Mi
   limits:
     memory: 256Mi
 

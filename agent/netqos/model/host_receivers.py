@@ -22,8 +22,5 @@ class PortKind(enum.IntEnum):
     """It has a port of etcd, the API server or the kubelet at either end, or the node has accepted it for SSH."""
 
 
-Service = PortKind
-"""The name under which bench/packet_cost/uplink_windows.py imports it."""
-
 Owners = Mapping[tuple[int, PortKind], PodUid | None]
 """A connection's receiver by cgroup id and port kind, or None to leave it alone. The deepest listed cgroup counts."""
