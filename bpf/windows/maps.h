@@ -21,14 +21,26 @@
 
 #define ONCE(value) (*(volatile typeof(value) *)&(value))
 
+/* Return `first - second` if that is negative, and else 0. It needs no branch, because the verifier follows every path,
+ * and min() and max() would multiply them. The barrier keeps clang from turning the mask into a branch again.
+ */
+static __always_inline __s64 shortfall(__s64 first, __s64 second)
+{
+	__s64 difference = first - second;
+	__s64 mask = difference >> 63;
+
+	barrier_var(mask);
+	return difference & mask;
+}
+
 static __always_inline __s64 min(__s64 first, __s64 second)
 {
-	return first < second ? first : second;
+	return second + shortfall(first, second);
 }
 
 static __always_inline __s64 max(__s64 first, __s64 second)
 {
-	return first > second ? first : second;
+	return first - shortfall(first, second);
 }
 
 /* The receivers of a group share a lease, a census and a due. `Group` in agent/netqos/model/windows.py names them. */
