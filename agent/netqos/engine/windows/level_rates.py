@@ -10,13 +10,16 @@ all that is left. When a job in L1 starts, the level rate of its group is 1000 -
 from __future__ import annotations
 
 from collections.abc import Mapping, Set
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from netqos.engine.usage.record import Use
 from netqos.model.desired import Band
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level, PerLevel
 from netqos.model.windows import REST_OF_HOST_UID, Group
+
+_GUARANTEE_MARGIN: Final = 1.06
+"""Windows may cost a few percent of the level rate, which must not come out of a guarantee."""
 
 
 class Ingress(NamedTuple):
@@ -52,7 +55,7 @@ def level_rate(group: Group, members: Set[PodUid], ingress: Ingress) -> int:
     ceiling_bps = (
         ingress.total_bps if group is Group.HOST else band.ceiling_bps
     )  # no ceiling holds unshaped traffic
-    return min(max(round(left_bps), band.guarantee_bps), ceiling_bps)
+    return min(round(max(left_bps, _GUARANTEE_MARGIN * band.guarantee_bps)), ceiling_bps)
 
 
 def _rate_bps(ingress: Ingress, level: Level, uids: Set[PodUid]) -> float:

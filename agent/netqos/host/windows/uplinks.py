@@ -17,7 +17,7 @@ from netqos.host.network.pod_traffic import DeviceReading
 from netqos.host.pod_hooks import Device, Program
 from netqos.host.pod_programs import U32
 from netqos.host.windows.programs import WindowPrograms
-from netqos.linux.network.link_kinds import OVERLAY_KINDS
+from netqos.linux.network.link_kinds import FOLLOWED_TUNNELS
 from netqos.model.host_receivers import Owners
 from netqos.model.ids import PodUid
 
@@ -29,7 +29,6 @@ _NO_RECEIVER: Final = 0
 _OWNER: Final = struct.Struct("=QQ")
 _ETHERNET_HEADER_BYTES: Final = 14
 _ETHERNET_ADDRESS: Final = len("00:00:00:00:00:00")
-_TUNNEL_KINDS: Final = OVERLAY_KINDS | {"wireguard"}
 
 
 def link_headers(reading: DeviceReading) -> dict[int, int]:
@@ -42,7 +41,7 @@ def link_headers(reading: DeviceReading) -> dict[int, int]:
         index: _ETHERNET_HEADER_BYTES if len(link.mac) == _ETHERNET_ADDRESS else 0
         for index, link in reading.links.items()
         if (index in reading.uplinks and link.kind != "ipoib")  # its header differs between the hooks
-        or (link.kind in _TUNNEL_KINDS and link.is_up and origin_of.get(index) is Origin.UPLINK)
+        or (link.kind in FOLLOWED_TUNNELS and link.is_up and origin_of.get(index) is Origin.UPLINK)
     }
 
 

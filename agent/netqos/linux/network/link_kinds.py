@@ -80,6 +80,9 @@ NOMINAL_SPEED: Final = _with(_Trait.NOMINAL_SPEED)
 STACKED_KINDS: Final = SUBINTERFACE_KINDS | TUNNELS
 """Their packets also pass the qdisc of their `lower` device. For a veth, `lower` is the peer instead."""
 
+FOLLOWED_TUNNELS: Final = KERNEL_TUNNELS & _with(_Trait.OVERLAY | _Trait.KNOWN_FLOWS)
+"""The window programs follow the host's connections through these tunnels."""
+
 WORKLOAD_PORT_KINDS: Final = _with(_Trait.PAIR | _Trait.USER_SPACE | _Trait.OVERLAY | _Trait.INTERNAL)
 """Bridge ports that connect to local or remote workloads, and so are not the bridge's NIC."""
 
