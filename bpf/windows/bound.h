@@ -79,7 +79,9 @@ static __always_inline void adjust_extra_time(const struct download *download, _
 	__s64 tolerated = elapsed * TOLERATED_PERCENT / 100;
 	__s64 missed = may_be_held && !has_long_pause ? missed_time(download, elapsed) : 0;
 	bool may_misread = may_misread_window(download, missed > tolerated);
-	bool is_held = may_be_held && (!cycle->had_room || may_misread);
+	/* Beside an `ingress` qdisc, the wait on the node hides in the turnaround. So there too, growth must bring speed. */
+	bool is_doubtful = cycle->had_room || download->pod->has_ingress_qdisc;
+	bool is_held = may_be_held && (!is_doubtful || may_misread);
 	__s64 least = least_extra_time(download, is_held && has_long_pause ? pause : 0, now);
 	__s64 lost = is_held ? missed : 0;
 	__s64 excess = connection->extra_time > 0 ? lost - tolerated : lost;

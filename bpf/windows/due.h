@@ -14,7 +14,9 @@
 #define WAITING_PART 4
 #define WAITING_QUEUE_TIMES 4
 
-/* A backend serves the pods in turn, one GSO packet each. A pod with more than this in its queue is ready for every turn. */
+/* A backend serves the pods in turn, one GSO packet each. A pod with more than this in its queue is ready for every turn.
+ * On a fast link, any burst causes such a queue, so the data must also have waited for a noticeable time.
+ */
 #define STANDING_BYTES (96 << 10)
 
 /* The bounded connections are due this percentage of their pod's traffic. Its other traffic, such as QUIC, fills the
@@ -47,7 +49,7 @@ static __always_inline __s64 lost_time(const struct download *download, __s64 el
 		return elapsed - elapsed * bounded_bytes / due_bounded_bytes;
 	if (wait > min(flight_time(download) / WAITING_PART, WAITING_QUEUE_TIMES * download->settings->queue_time))
 		lost = 0;
-	if (queued_bytes > STANDING_BYTES)
+	if (queued_bytes > STANDING_BYTES && wait > min(flight_time(download) / WAITING_PART, download->settings->queue_time))
 		return min(lost, -wait);
 	if (download->pod->in_last_epoch < due_in_epoch)
 		lost += elapsed - (pod_bytes << EPOCH_SHIFT) / due_in_epoch;
