@@ -2,7 +2,7 @@
 /* Find the host's own connections among the packets on an uplink, and give the fast ones to a receiver.
  *
  * Only an outgoing packet shows its socket. So such a packet adds a connection to nq_host_starts, and an incoming packet
- * that finds no entry there is somebody else's. That table holds what the handshake has said, and how fast data arrives.
+ * that finds no entry there is not the host's. That table holds what the handshake has said, and how fast data arrives.
  * It forgets the connections that have been idle longest, so no number of short or idle ones can fill it.
  *
  * Once a connection has been fast, its start is copied to nq_connections. From then on it is treated like a pod's.

@@ -2,7 +2,7 @@
 /* Let windows grow only into time that the link has to spare.
  *
  * Data arrives one round trip after the offer that allowed it, so pacing the offers paces the data. Each group has a token
- * bucket, whose *credit* grows at the level's rate. Every advance of a right edge is taken from it. A window may keep its
+ * bucket, whose *credit* grows at the level's rate. The path's part of each offer is taken from it. A window may keep its
  * size without credit, so the backend still decides the rates. It may only grow with credit.
  *
  * Example: at 1 Gbit/s, a path of 20 ms holds 2.5 MB. In slow start, a sender would put half of that into the link's queue,

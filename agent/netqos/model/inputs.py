@@ -27,7 +27,7 @@ class Toggle(enum.Enum):
 
 
 class WindowScope(enum.Enum):
-    """Whose receive windows may be lowered: everybody's, only those of L2's pods, or nobody's."""
+    """Whose receive windows may be lowered: those of all receivers, only those of L2's pods, or none."""
 
     ALL = "true"
     L2 = "l2"

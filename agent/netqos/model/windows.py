@@ -41,7 +41,7 @@ class Treatment(enum.Enum):
 
     BOUNDED = "bounded"
     NO_SERVICE = "no-service"
-    """Nobody else in the same or a higher level is receiving."""
+    """No other receiver in the same or a higher level is active."""
     NOT_TCP = "not-tcp"
     UNKNOWN_SCALE = "unknown-scale"
     """The programs have missed the handshake, and have not read the socket."""

@@ -9,7 +9,7 @@ For example, with rates as percentages of the total:
     service 10              job 85    10              the job, because L1 is light beside L2
     service 10, job 85      -         95              the job, because the service is light in L1
     service 1, bursts 15    -         15              the bursts
-    30 services of 2        -         0               nobody
+    30 services of 2        -         0               none
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ def find(uses: Mapping[PodUid, Use], *, full_bps: PerLevel[float], total_bps: in
     for level in (level for level in Level if full_bps[level]):
         rates_bps = {uid: use.rate_bps for uid, use in uses.items() if use.level is level}
         level_bps = sum(rates_bps.values())
-        # If the level's pods have much less than arrived, somebody else has filled the link.
+        # If the level's pods have much less than arrived, other traffic has filled the link.
         if min(level_bps, full_bps[level]) < MOSTLY * max(level_bps, full_bps[level]):
             continue
         least_bps = LIGHT_SHARE * busy_rate(rates_bps.values(), host_rates=())

@@ -5,7 +5,7 @@ lowered while another receiver in the same or a higher level is *active*, which 
 anything. The rest of the host is in L0, and is also bounded beside a light pod in any level.
 
 TCP cannot take back a large offer. So the rule does not wait for a download: an idle receiver joins its level's group
-as soon as somebody else is active. A receiver for which the rule does not hold is in `Group.UNBOUNDED`.
+as soon as another receiver is active. A receiver for which the rule does not hold is in `Group.UNBOUNDED`.
 
 For example, only a job in L1 is active, and the programs follow it, an idle pod in L2 and the host. The job and the
 rest of the host are unbounded. The pod in L2 is in the group L2, and the host's downloads are in the group L1.
