@@ -128,3 +128,47 @@ VERIFIED_ONCE __s64 take_shared_turn(__s64 point_and_turn, PACKET_WORDS)
 		return 0;
 	return take_turn(&arrival, &packet, point_and_turn >> POINT_BITS);
 }
+
+/* If a pod still has packets waiting for a part that has ended, move the pod's queue to its level. Return 0.
+ *
+ * The level charged those packets when they arrived, so it has no backlog for them. It would send on top of them, and
+ * the excess would stand in the queue outside the node: 40 ms of it take two seconds to drain on a link with 2% to spare.
+ * So the level is taken until they have left. The pod also counts as greedy there, or it would skip that wait.
+ */
+VERIFIED_ONCE int move_to_level(__u32 queue_id, __u32 sharer, __s64 now)
+{
+	__u32 point_index = queue_id / LEVEL_QUEUES_PER_POINT;
+	__u64 level = level_index(queue_id % LEVEL_QUEUES_PER_POINT);
+	struct arrival arrival = { .queue_id = queue_id, .slot = sharer, .now = now };
+	struct member *in_part = member_of(LEVEL_QUEUES + (point_index & 1), sharer);
+	const struct policy *policy;
+	struct fair_queue *queue;
+	struct point *point;
+	__s64 end, added;
+
+	if (!in_part || ONCE(in_part->departure) <= now)
+		return 0;
+	policy = element(&nq_policies, point_index);
+	point = element(&nq_points, point_index);
+	arrival.member = member_of(queue_id, sharer);
+	if (!policy || !point || !arrival.member)
+		return 0;
+	arrival.backlog = &point->levels[level].backlog;
+	arrival.horizon = policy->horizon;
+	queue = join(&arrival);
+	if (!queue)
+		return 0;
+
+	/* A small part can have a far longer queue than the level, whose other pods must not wait for all of it. */
+	end = min(ONCE(in_part->departure), now + arrival.horizon);
+	ONCE(in_part->departure) = 0;
+	added = excess(end, max(ONCE(arrival.backlog->clock), now));
+	book(&arrival.backlog->clock, now, added);
+	__sync_fetch_and_add(&arrival.backlog->booked, added);
+	raise_to(&queue->full_until, end);
+
+	/* This is the longest lead that charge_demand() records. */
+	ONCE(arrival.member->light) =
+		ONCE(queue->served) + 2 * with_unused_part(time_of(MESSAGE_BYTES, ONCE(point->cost[level])));
+	return 0;
+}

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -60,12 +60,10 @@ class Division:
     """The teams' ceilings in one direction.
 
     `content_bps` has the teams beside them that want no more, each with its last rate without a wait.
-    The `released` teams need no ceiling any more, and have their level's whole rate as a last one.
     """
 
     parts: Mapping[Team, int] = field(default_factory=dict)
     content_bps: Mapping[Team, float] = field(default_factory=dict)
-    released: Set[Team] = frozenset()
 
 
 def divide(earlier: Division, team_loads: Mapping[Team, Load], capacity: Capacity) -> Division:
@@ -87,13 +85,7 @@ def divide(earlier: Division, team_loads: Mapping[Team, Load], capacity: Capacit
             for team in content:
                 load = level_loads[team]
                 content_bps[team] = earlier.content_bps[team] if load.has_waited else load.rate_bps
-
-    # With ebpf, the queue of a part also spaces the packets that wait in it. If it ended at once, they would leave
-    # together, and delay every service in the queue outside the node. So it first drains at the level's rate.
-    released = (earlier.parts.keys() & team_loads.keys()) - parts.keys() - earlier.released
-    for team in released:
-        parts[team] = max(lent_bps[team.level], earlier.parts[team])
-    return Division(parts, content_bps, released)
+    return Division(parts, content_bps)
 
 
 def fair_rate(claims: Iterable[tuple[float, int]], capacity: float) -> float:
