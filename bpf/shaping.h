@@ -90,7 +90,7 @@ VERIFIED_ONCE __s64 admit(__u32 point_index, PACKET_WORDS)
 				return DROP;
 			packet->is_thin |= turn == TURN_THIN; /* a small packet has spent its budget for the level too */
 			packet->limit_wait = clamp(2 * shared_backlog, packet->limit_wait, MAX_MIN_WAIT);
-		} else if (slot->sharing & MAY_HAVE_PART && packet->min_wait) {
+		} else if (slot->sharing & MAY_HAVE_PART) {
 			move_to_level(level_queue(point_index, slot->level), sharer, packet->now);
 		}
 

@@ -129,11 +129,11 @@ VERIFIED_ONCE __s64 take_shared_turn(__s64 point_and_turn, PACKET_WORDS)
 	return take_turn(&arrival, &packet, point_and_turn >> POINT_BITS);
 }
 
-/* If a pod still has packets waiting for a part that has ended, move the pod's queue to its level. Return 0.
+/* If a pod has lately waited for a part that has ended, move the part's backlog and the pod to the level. Return 0.
  *
- * The level charged those packets when they arrived, so it has no backlog for them. It would send on top of them, and
- * the excess would stand in the queue outside the node: 40 ms of it take two seconds to drain on a link with 2% to spare.
- * So the level is taken until they have left. The pod also counts as greedy there, or it would skip that wait.
+ * The level charged the waiting packets when they arrived, so it has no backlog for them. It would send on top of them,
+ * and the excess would stand in the queue outside the node: 40 ms of it take two seconds to drain on a link with 2% to
+ * spare. So the level is taken until they have left. The pod also counts as greedy there, or it would skip that wait.
  */
 VERIFIED_ONCE int move_to_level(__u32 queue_id, __u32 sharer, __s64 now)
 {
@@ -141,27 +141,31 @@ VERIFIED_ONCE int move_to_level(__u32 queue_id, __u32 sharer, __s64 now)
 	__u64 level = level_index(queue_id % LEVEL_QUEUES_PER_POINT);
 	struct arrival arrival = { .queue_id = queue_id, .slot = sharer, .now = now };
 	struct member *in_part = member_of(LEVEL_QUEUES + (point_index & 1), sharer);
+	struct fair_queue *part_queue, *queue;
+	const struct shared_limit *limit;
 	const struct policy *policy;
-	struct fair_queue *queue;
 	struct point *point;
 	__s64 end, added;
 
-	if (!in_part || ONCE(in_part->departure) <= now)
+	if (!in_part || !ONCE(in_part->departure))
 		return 0;
 	policy = element(&nq_policies, point_index);
 	point = element(&nq_points, point_index);
+	limit = element(&nq_shared, index_of(sharer, point_index & 1));
+	part_queue = limit ? element(&nq_fair_queues, LEVEL_QUEUES + limit->queue) : NULL;
 	arrival.member = member_of(queue_id, sharer);
-	if (!policy || !point || !arrival.member)
+	if (!policy || !point || !part_queue || !arrival.member)
 		return 0;
 	arrival.backlog = &point->levels[level].backlog;
 	arrival.horizon = policy->horizon;
-	queue = join(&arrival);
+	queue = ONCE(in_part->departure) > now - arrival.horizon ? join(&arrival) : NULL;
+	ONCE(in_part->departure) = 0; /* so each pod moves once */
 	if (!queue)
 		return 0;
 
-	/* A small part can have a far longer queue than the level, whose other pods must not wait for all of it. */
-	end = min(ONCE(in_part->departure), now + arrival.horizon);
-	ONCE(in_part->departure) = 0;
+	/* A small part can have a far longer backlog than the level, whose other pods must not wait for all of it. */
+	end = min(ONCE(part_queue->backlog.clock), now + arrival.horizon);
+	ONCE(part_queue->backlog.clock) = now;
 	added = excess(end, max(ONCE(arrival.backlog->clock), now));
 	book(&arrival.backlog->clock, now, added);
 	__sync_fetch_and_add(&arrival.backlog->booked, added);
