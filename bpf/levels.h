@@ -29,7 +29,7 @@ static __always_inline bool is_protected(const struct packet *packet, const stru
 }
 
 /* Check for a small packet of a slot that has nothing waiting, and charge that slot's budget, which saves up
- * `burst_bytes`. `cost` is the level's.
+ * `burst_bytes`. `cost` is the level's time for a byte.
  */
 static __always_inline bool spend_small(const struct packet *packet, struct queue *queue, __u64 cost, __s64 time,
 					__u32 burst_bytes)

@@ -81,8 +81,13 @@ VERIFIED_ONCE __s64 admit(__u32 point_index, PACKET_WORDS)
 		/* 4. Ask the shared limit for the packet's turn. Its calendar adds to that wait only in step 6, so the
 		 * level gets a generous estimate. Otherwise it would keep rate for a pod that the shared limit holds back.
 		 */
-		if (slot->sharing & MAY_HAVE_PART)
-			packet->has_part = has_part(index_of(packet->slot, point_index & 1), packet->now);
+		if (slot->sharing & MAY_HAVE_PART) {
+			enum part_state state = find_part_state(index_of(packet->slot, point_index & 1), packet->now);
+
+			packet->has_part = state == ACTIVE_PART;
+			if (state == ENDED_PART)
+				move_part_to_level(level_queue(point_index, slot->level), packet->slot, sharer, packet->now);
+		}
 		if (is_sharing(slot, packet)) {
 			shared_backlog = advance_shared(point_index, packet->slot, packet->now, packet->has_part);
 			turn = find_shared_turn(point_index, WORDS_OF(packet));
@@ -90,8 +95,6 @@ VERIFIED_ONCE __s64 admit(__u32 point_index, PACKET_WORDS)
 				return DROP;
 			packet->is_thin |= turn == TURN_THIN; /* a small packet has spent its budget for the level too */
 			packet->limit_wait = clamp(2 * shared_backlog, packet->limit_wait, MAX_MIN_WAIT);
-		} else if (slot->sharing & MAY_HAVE_PART) {
-			move_to_level(level_queue(point_index, slot->level), sharer, packet->now);
 		}
 
 		/* 5. The level is the last that can drop the packet, so it is asked and charged in one step. */

@@ -9,19 +9,31 @@
 #include "packet.h"
 #include "slots.h"
 
-/* A slot's small packets may skip its team's part in a burst of this size. In a level, those beyond SMALL_BYTES skip as a
- * light pod's. A part gives its pods smaller shares, at which busy pods often look light and use up that budget.
+/* A slot's small packets may skip its team's part in a burst of this size. In a level, the burst is only SMALL_BYTES,
+ * and further packets skip with the budget of all light pods (fair.h). But a part gives its pods smaller shares, at which
+ * busy pods often look light and use up that budget.
  * Full packets get no such burst, because those of many busy pods would queue outside the node.
  */
 #define PART_SMALL_BURST_BYTES (8 * SMALL_BYTES)
 
-/* Check whether a slot's team has a part now that is below its shared limit. */
-VERIFIED_ONCE int has_part(__u32 slot_index, __s64 now)
+/* No level has a longer horizon. */
+#define LONGEST_HORIZON SECOND
+
+enum part_state {
+	NO_PART, /* or one that is not below the team's shared limit */
+	ACTIVE_PART,
+	ENDED_PART, /* so lately that packets may still wait in its queue */
+};
+
+/* Return the enum part_state of a slot's team. */
+VERIFIED_ONCE int find_part_state(__u32 slot_index, __s64 now)
 {
 	const struct shared_limit *limit = element(&nq_shared, slot_index);
 	const struct shared_limit *part = limit ? element(&nq_parts, limit->queue) : NULL;
 
-	return limit && part && now < part->expires && part->cost > limit->cost;
+	if (!limit || !part || part->cost <= limit->cost || now >= part->expires + LONGEST_HORIZON)
+		return NO_PART;
+	return now < part->expires ? ACTIVE_PART : ENDED_PART;
 }
 
 static __always_inline const struct shared_limit *limit_or_part(__u32 slot_index, bool is_part)
@@ -129,50 +141,44 @@ VERIFIED_ONCE __s64 take_shared_turn(__s64 point_and_turn, PACKET_WORDS)
 	return take_turn(&arrival, &packet, point_and_turn >> POINT_BITS);
 }
 
-/* If a pod has lately waited for a part that has ended, move the part's backlog and the pod to the level. Return 0.
+/* Move the backlog of a part to its level, for one horizon after the part has ended. Return 0.
  *
- * The level charged the waiting packets when they arrived, so it has no backlog for them. It would send on top of them,
- * and the excess would stand in the queue outside the node: 40 ms of it take two seconds to drain on a link with 2% to
- * spare. So the level is taken until they have left. The pod also counts as greedy there, or it would skip that wait.
+ * The level charged the part's waiting packets when they arrived, so it has no backlog for them. It would send on top of
+ * them, and the excess would stand in the queue outside the node: 40 ms of it take two seconds to drain on a link with 2%
+ * to spare. So the level gives out no departure time until those packets have left.
  */
-VERIFIED_ONCE int move_to_level(__u32 queue_id, __u32 sharer, __s64 now)
+VERIFIED_ONCE int move_part_to_level(__u32 queue_id, __u32 slot, __u32 sharer, __s64 now)
 {
 	__u32 point_index = queue_id / LEVEL_QUEUES_PER_POINT;
 	__u64 level = level_index(queue_id % LEVEL_QUEUES_PER_POINT);
-	struct arrival arrival = { .queue_id = queue_id, .slot = sharer, .now = now };
-	struct member *in_part = member_of(LEVEL_QUEUES + (point_index & 1), sharer);
-	struct fair_queue *part_queue, *queue;
-	const struct shared_limit *limit;
-	const struct policy *policy;
-	struct point *point;
-	__s64 end, added;
+	const struct shared_limit *part = limit_or_part(index_of(slot, point_index & 1), true);
+	const struct policy *policy = element(&nq_policies, point_index);
+	struct point *point = element(&nq_points, point_index);
+	struct arrival arrival = { .queue_id = queue_id, .member = member_of(queue_id, sharer), .now = now };
+	const struct fair_queue *part_queue;
+	const struct member *part_member;
+	struct fair_queue *queue;
+	__s64 backlog_end, message_time;
 
-	if (!in_part || !ONCE(in_part->departure))
+	if (!part || !policy || !point || !arrival.member || now >= part->expires + policy->horizon)
 		return 0;
-	policy = element(&nq_policies, point_index);
-	point = element(&nq_points, point_index);
-	limit = element(&nq_shared, index_of(sharer, point_index & 1));
-	part_queue = limit ? element(&nq_fair_queues, LEVEL_QUEUES + limit->queue) : NULL;
-	arrival.member = member_of(queue_id, sharer);
-	if (!policy || !point || !part_queue || !arrival.member)
-		return 0;
+	part_queue = element(&nq_fair_queues, LEVEL_QUEUES + part->queue);
+	part_member = member_of(LEVEL_QUEUES + part->queue, sharer);
 	arrival.backlog = &point->levels[level].backlog;
 	arrival.horizon = policy->horizon;
-	queue = ONCE(in_part->departure) > now - arrival.horizon ? join(&arrival) : NULL;
-	ONCE(in_part->departure) = 0; /* so each pod moves once */
-	if (!queue)
+	queue = join(&arrival);
+	if (!part_queue || !part_member || !queue)
 		return 0;
 
-	/* A small part can have a far longer backlog than the level, whose other pods must not wait for all of it. */
-	end = min(ONCE(part_queue->backlog.clock), now + arrival.horizon);
-	ONCE(part_queue->backlog.clock) = now;
-	added = excess(end, max(ONCE(arrival.backlog->clock), now));
-	book(&arrival.backlog->clock, now, added);
-	__sync_fetch_and_add(&arrival.backlog->booked, added);
-	raise_to(&queue->full_until, end);
+	/* The level's other pods wait for at most a horizon, even if a small part has expired with a longer backlog. */
+	backlog_end = min(ONCE(part_queue->backlog.clock), part->expires + arrival.horizon);
+	__sync_fetch_and_add(&arrival.backlog->booked, excess(backlog_end, max(ONCE(arrival.backlog->clock), now)));
+	raise_to(&arrival.backlog->clock, backlog_end);
+	raise_to(&queue->full_until, backlog_end);
 
-	/* This is the longest lead that charge_demand() records. */
-	ONCE(arrival.member->light) =
-		ONCE(queue->served) + 2 * with_unused_part(time_of(MESSAGE_BYTES, ONCE(point->cost[level])));
+	/* A pod that waited for the part would look light in the level, and skip that backlog. So spend its budget. */
+	message_time = time_of(MESSAGE_BYTES, ONCE(point->cost[level]));
+	if (ONCE(part_member->departure) > part->expires - arrival.horizon)
+		ONCE(arrival.member->light) = ONCE(queue->served) + 2 * with_unused_part(message_time);
 	return 0;
 }

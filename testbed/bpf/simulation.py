@@ -54,14 +54,14 @@ class Simulation:
         self._ns_per_byte = 8 * SECOND / line_bps
         self._line_burst_ns = BURST_BYTES * self._ns_per_byte + MS
         self._line_ns = 0
-        self._now_ns = _START_NS
+        self.now_ns = _START_NS
         self._events = []
         self._order = itertools.count()
         self._random = random.Random(0)
 
     def run(self, until_s):
         while self._events and self._events[0][0] < _START_NS + until_s * SECOND:
-            self._now_ns, _, action = heapq.heappop(self._events)
+            self.now_ns, _, action = heapq.heappop(self._events)
             action()
 
     def window(self, slot, packets, size=GSO, *, grows=False, start_s=0, end_s=1000):
@@ -72,13 +72,13 @@ class Simulation:
 
         def fill():
             nonlocal in_flight, packets, shrunk_ns
-            while in_flight < int(packets) and self._now_ns < _START_NS + end_s * SECOND:
+            while in_flight < int(packets) and self.now_ns < _START_NS + end_s * SECOND:
                 in_flight += 1
                 if not self._send(flow, size, acknowledge):
-                    self._at(self._now_ns + _RETRY_NS, lambda: acknowledge(growth=0))
-                    if grows and self._now_ns > shrunk_ns + 50 * MS:
+                    self._at(self.now_ns + _RETRY_NS, lambda: acknowledge(growth=0))
+                    if grows and self.now_ns > shrunk_ns + 50 * MS:
                         packets = max(2, 0.7 * packets)
-                        shrunk_ns = self._now_ns
+                        shrunk_ns = self.now_ns
 
         def acknowledge(growth=grows):
             nonlocal in_flight, packets
@@ -96,7 +96,7 @@ class Simulation:
         def send():
             for size in sizes:
                 self._send(flow, size, lambda: None)
-            self._at(self._now_ns + every_s * SECOND, send)
+            self._at(self.now_ns + every_s * SECOND, send)
 
         self._at(_START_NS + start_s * SECOND, send)
         return flow
@@ -110,14 +110,14 @@ class Simulation:
         flow = self._flow(slot)
 
         def send_later():
-            if self._now_ns < _START_NS + end_s * SECOND:
-                self._at(self._now_ns + pause_s * SECOND, send)
+            if self.now_ns < _START_NS + end_s * SECOND:
+                self._at(self.now_ns + pause_s * SECOND, send)
 
         def send():
             for size in sizes[:-1]:
                 self._send(flow, size, lambda: None)
             if not self._send(flow, sizes[-1], send_later):
-                self._at(self._now_ns + _RETRY_NS, send_later)
+                self._at(self.now_ns + _RETRY_NS, send_later)
 
         self._at(_START_NS + start_s * SECOND, send)
         return flow
@@ -130,7 +130,7 @@ class Simulation:
         heapq.heappush(self._events, (int(time_ns), next(self._order), action))
 
     def _send(self, flow, size, on_ack):
-        arrived_ns = self._now_ns
+        arrived_ns = self.now_ns
         result = run(
             self._datapath, self._program, flow.data, wire_bytes=size, tstamp=arrived_ns, mark=flow.slot
         )
@@ -139,9 +139,9 @@ class Simulation:
             return False
 
         def leave():
-            self._line_ns = max(self._line_ns, self._now_ns - self._line_burst_ns) + size * self._ns_per_byte
-            through_ns = max(self._line_ns, self._now_ns)
-            flow.sent.append((arrived_ns, self._now_ns, through_ns, size))
+            self._line_ns = max(self._line_ns, self.now_ns - self._line_burst_ns) + size * self._ns_per_byte
+            through_ns = max(self._line_ns, self.now_ns)
+            flow.sent.append((arrived_ns, self.now_ns, through_ns, size))
             self._at(through_ns + ROUND_TRIP_NS, on_ack)
 
         self._at(max(result.tstamp, arrived_ns), leave)

@@ -105,7 +105,7 @@ class Datapath:
         self._verified_listing: list[dict[str, int]] | None = None
         self._maps = maps = {name: Map(descriptors[name]) for name in layout.MAPS if name in descriptors}
         self._rules = RuleStore(maps)
-        self._part_keys: set[bytes] | None = None
+        self._parts: dict[bytes, bytes] | None = None
         self.hooks = Hooks(pinned, descriptors, use_tcx=use_tcx)
         self.uplinks = Table(maps["nq_uplinks"], _IFINDEX, _Codec(layout.encode_uplink, layout.decode_uplink))
         self.devices = Table(maps["nq_devices"], _IFINDEX, _SLOT_NUMBER)
@@ -215,16 +215,21 @@ class Datapath:
         parts = self._maps.get("nq_parts")
         if parts is None:
             return
-        if self._part_keys is None:
-            self._part_keys = {key for key, value in parts.items() if any(value)}
-        expires_ns = time.monotonic_ns() + round(lifetime_s * 1e9)
+        now_ns = time.monotonic_ns()
+        if self._parts is None:
+            self._parts = {key: value for key, value in parts.items() if any(value)}
+        expires_ns = now_ns + round(lifetime_s * 1e9)
         values = {
             _key(queue, direction): layout.encode_part(queue, direction, bps, expires_ns=expires_ns)
             for (queue, direction), bps in parts_bps.items()
         }
-        for key in self._part_keys | values.keys():
-            parts.set(key, values.get(key, b""))
-        self._part_keys = set(values)
+        # A lifted part keeps its entry, from which the programs move its backlog to the level.
+        lifted = {
+            key: layout.end_part(self._parts[key], now_ns) for key in self._parts.keys() - values.keys()
+        }
+        for key, value in (lifted | values).items():
+            parts.set(key, value)
+        self._parts = values
 
     def slots(self) -> dict[int, Slot]:
         """Return the slots of pods and rules."""

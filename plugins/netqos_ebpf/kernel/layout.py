@@ -294,6 +294,12 @@ def encode_part(queue: int, direction: Direction, part_bps: int, *, expires_ns: 
     return _SHARED_LIMIT.pack(_cost(part_bps), horizon, index_of(queue, direction), expires_ns)
 
 
+def end_part(value: bytes, now_ns: int) -> bytes:
+    """Return an encoded part that expires now, unless it has expired already."""
+    *settings, expires_ns = _SHARED_LIMIT.unpack(value)
+    return _SHARED_LIMIT.pack(*settings, min(expires_ns, now_ns))
+
+
 def _shared_horizon(rate_bps: int) -> int:
     """Return the horizon of a shared limit or a part. One pod may fill half of it.
 

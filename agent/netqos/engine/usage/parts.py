@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -60,10 +60,17 @@ class Division:
     """The teams' ceilings in one direction.
 
     `content_bps` has the teams beside them that want no more, each with its last rate without a wait.
+    The `released` teams need no ceiling any more, and have their level's whole rate as a last one.
     """
 
     parts: Mapping[Team, int] = field(default_factory=dict)
     content_bps: Mapping[Team, float] = field(default_factory=dict)
+    released: Set[Team] = frozenset()
+
+    @property
+    def binding_parts(self) -> Mapping[Team, int]:
+        """The parts of the teams that are not released."""
+        return {team: bps for team, bps in self.parts.items() if team not in self.released}
 
 
 def divide(earlier: Division, team_loads: Mapping[Team, Load], capacity: Capacity) -> Division:
@@ -85,7 +92,13 @@ def divide(earlier: Division, team_loads: Mapping[Team, Load], capacity: Capacit
             for team in content:
                 load = level_loads[team]
                 content_bps[team] = earlier.content_bps[team] if load.has_waited else load.rate_bps
-    return Division(parts, content_bps)
+
+    # With ebpf, the level takes over the backlog of a part that ends (bpf/shared_limits.h). The backlog of a small part
+    # can last far longer than the level's queue holds. So the part first runs at the level's rate for one interval.
+    released = (earlier.parts.keys() & team_loads.keys()) - parts.keys() - earlier.released
+    for team in released:
+        parts[team] = max(lent_bps[team.level], earlier.parts[team])
+    return Division(parts, content_bps, released)
 
 
 def fair_rate(claims: Iterable[tuple[float, int]], capacity: float) -> float:
