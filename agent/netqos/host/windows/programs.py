@@ -117,7 +117,10 @@ class WindowPrograms(PodPrograms):
         self._groups = dict(groups)
 
     def lower(self, *, total_bps: int, level_bps: Mapping[int, int]) -> None:
-        """Lower the windows of exactly these groups for the next `LEASE_S`.
+        """Lower the windows of these groups for the next `LEASE_S`.
+
+        The leases of other groups run out by themselves. If they ended here, a receiver that is about to leave such a
+        group would offer its socket's whole window, which cannot be taken back.
 
         `level_bps` is the part of the ingress total that each group's receivers can get together. The groups of one
         level divide the level's queue in proportion to that.
@@ -126,18 +129,20 @@ class WindowPrograms(PodPrograms):
         for group, rate_bps in level_bps.items():
             kind_bps[group % GROUP_KINDS] += rate_bps
 
-        def own_total_bps(group: int) -> int:
+        # This divides the queue time and not the total, which also scales each connection's extra time. All windows of
+        # a team would otherwise double at once when its part ends.
+        def share_of_queue(group: int) -> float:
             sum_bps = kind_bps[group % GROUP_KINDS]
-            return total_bps * level_bps[group] // sum_bps if sum_bps else total_bps
+            return level_bps[group] / sum_bps if sum_bps else 1
 
         queue_s = min(max(8 * _QUEUE_BYTES / total_bps, _MIN_QUEUE_S), _MAX_QUEUE_S)
         self._write_settings(
             {
                 group: _SETTINGS.pack(
                     round((time.monotonic() + LEASE_S) * _US_PER_S),
-                    own_total_bps(group) // _BPS_PER_BYTE_PER_MS,
+                    total_bps // _BPS_PER_BYTE_PER_MS,
                     rate_bps // _BPS_PER_BYTE_PER_MS,
-                    round(queue_s * _US_PER_S),
+                    round(share_of_queue(group) * queue_s * _US_PER_S),
                 )
                 for group, rate_bps in level_bps.items()
             }
@@ -145,7 +150,8 @@ class WindowPrograms(PodPrograms):
 
     def release(self) -> None:
         """Let the sockets' own windows pass."""
-        self._write_settings({})
+        self._write_settings(dict.fromkeys(self._leased, b""))
+        self._leased.clear()
 
     def read(self, index: int) -> PodState:
         """Read the state of an attached device."""
@@ -219,9 +225,8 @@ class WindowPrograms(PodPrograms):
 
     def _write_settings(self, settings: Mapping[int, bytes]) -> None:
         self._leased |= settings.keys()
-        for group in self._leased if self._objects else ():
-            self._map("nq_settings").set(U32.pack(group), settings.get(group, b""))
-        self._leased = set(settings)
+        for group, value in settings.items() if self._objects else ():
+            self._map("nq_settings").set(U32.pack(group), value)
 
 
 def _device_of(entry: bytes) -> int:
