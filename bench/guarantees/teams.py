@@ -4,7 +4,7 @@ Every case runs the same script in L2. A light pod of the large namespace answer
 
     0 s   the large team starts
     3 s   the small team starts; the shares are measured from 8 to 11 s
-    11 s  the small team stops; the large team is measured from 14 to 16 s
+    11 s  the small team stops; the large team is measured from 14 to 16 s, and the light pod until then
     16 s  one pod of the small team starts a stream of a quarter of the total; it is measured from 21 to 26 s
 """
 
@@ -60,6 +60,7 @@ class Result(NamedTuple):
     stream_percent: float
     beside_stream_percent: float
     light_p99_ms: float
+    light_p99_after_stop_ms: float
 
 
 _WHAT = {
@@ -69,6 +70,7 @@ _WHAT = {
     "stream_percent": ("the stream, of its own rate", "%", at_least(99)),
     "beside_stream_percent": ("the stream and the large team", "%", at_least(93)),
     "light_p99_ms": ("the light pod's p99", "ms", None),
+    "light_p99_after_stop_ms": ("the light pod's p99 in the 5 s after the stop", "ms", None),
 }
 
 
@@ -108,7 +110,7 @@ def measure(case: Case, *, seed: int = 0) -> Result:
         _node(case) as rig,
         meter(rig, direction, udp=frozenset({STREAM})) as counting,
         Traffic(rig) as traffic,
-        open_loop.serving(requests, [rig.pod(LIGHT)], rig.wire, seed=seed, seconds=11, warm_up_s=5) as light,
+        open_loop.serving(requests, [rig.pod(LIGHT)], rig.wire, seed=seed, seconds=16, warm_up_s=5) as light,
         jobs(rig, LARGE, direction),
     ):
         start_s = time.monotonic()
@@ -119,7 +121,7 @@ def measure(case: Case, *, seed: int = 0) -> Result:
         traffic.udp(STREAM, datagrams, towards_pod=direction is Direction.RX).start()
         time.sleep(10.2)
         series = counting.series()
-        light_p99_s = light.result().delays[open_loop.SMALL_BYTES].percentile_s(99)
+        light_delays = light.result().delays[open_loop.SMALL_BYTES]
 
     def percent(names: list[str], from_s: float, to_s: float) -> float:
         return (
@@ -128,13 +130,17 @@ def measure(case: Case, *, seed: int = 0) -> Result:
             / case.total_bps
         )
 
+    def light_p99_ms(from_s: float, to_s: float) -> float:
+        return 1000 * light_delays.between(start_s + from_s, start_s + to_s).percentile_s(99)
+
     return Result(
         small_percent=percent([*SMALL], 8, 11),
         both_percent=percent([*PODS], 8, 11),
         alone_percent=percent([*PODS], 14, 16),
         stream_percent=percent([STREAM], 21, 26) / _STREAM_PART,
         beside_stream_percent=percent([*PODS], 21, 26),
-        light_p99_ms=1000 * light_p99_s,
+        light_p99_ms=light_p99_ms(5, 11),
+        light_p99_after_stop_ms=light_p99_ms(11, 16),
     )
 
 
