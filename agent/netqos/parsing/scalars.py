@@ -113,7 +113,7 @@ def weight(value: object) -> int:
     if isinstance(value, bool) or not isinstance(value, int) or not 1 <= value <= MAX_WEIGHT:
         raise Rejected(
             f"{format_value(value)}; allowed: a whole number from 1 to {MAX_WEIGHT}",
-            hint="write the number without quotes; 2 gives a namespace twice the part of one with 1",
+            hint="write such a number, without quotes; 2 gives a namespace twice the part of one with 1",
         )
     return value
 
