@@ -113,13 +113,6 @@ static __always_inline void follow_data(struct __sk_buff *skb, struct segment *s
 		connection->cycle.began = 0;
 		connection->extra_time = max(connection->extra_time, 0) >> 1;
 	}
-	/* The cycle's counts and the extra time refer to the rate and the pods of one group. With another group's extra
-	 * time, the windows of a team whose part has ended would grow into the link's queue.
-	 */
-	if (connection->cycle.began && connection->cycle.group != download->pod->group) {
-		connection->cycle.began = 0;
-		connection->extra_time = 0;
-	}
 	if (!ends_cycle(skb, segment, connection, flight_time(download)))
 		return;
 	if (connection->cycle.began && segment->now < download->settings->expires)
@@ -128,7 +121,6 @@ static __always_inline void follow_data(struct __sk_buff *skb, struct segment *s
 		.began = segment->now,
 		.first_sequence = bpf_ntohl(segment->tcp.seq),
 		.wait = segment->wait,
-		.group = download->pod->group,
 		.level_bytes_before = download->level->bytes,
 		.pod_bytes_before = download->pod->bytes,
 		.bounded_bytes_before = download->pod->bounded_bytes,

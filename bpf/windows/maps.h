@@ -121,7 +121,6 @@ struct cycle {
 	__u32 wait; /* that the ebpf backend has given its first packet */
 	__u32 ack_sent, edge_before_ack, backlog;
 	__be32 ack_timestamp;
-	__u32 group; /* the pod's, when the cycle began */
 	__u32 level_bytes_before, pod_bytes_before, bounded_bytes_before;
 	__u32 has_paused; /* the sender had nothing to send for a while */
 	__u32 had_room;   /* it had not used all of the window when the ACK reached it */

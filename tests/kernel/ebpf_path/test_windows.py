@@ -13,7 +13,7 @@ import pytest
 from netqos.host.evidence.origins import Origin
 from netqos.host.windows import programs as window_programs
 from netqos.linux.ebpf.syscall import Map
-from netqos.model.windows import GROUP_KINDS, Group, Treatment
+from netqos.model.windows import Group, Treatment
 from testbed.bpf.programs import ACK, LOOPBACK, MS, SYN, G, M
 from testbed.bpf.windows import (
     FIN,
@@ -119,38 +119,26 @@ def test_a_connection_that_opens_while_the_group_changes_counts_towards_the_quot
     assert len(connections.items()) == QUOTA
 
 
-def receive_below_the_total(connection, *, wait_ns=0, windows=200):
-    """Receive the last packet of each window, and return the last window in bytes."""
-    for _ in range(windows):
-        window_bytes = connection.send() << 7
-        connection.received += window_bytes - SEGMENT_BYTES
-        pause(0.0002)
-        connection.receive(wire_bytes=60_000, wait_ns=wait_ns)
-    return window_bytes
-
-
 @pytest.mark.kernel("virtual-time")
 @pytest.mark.parametrize(("wait_ms", "is_held"), [(0, False), (1, True)])
 def test_a_queue_as_short_as_early_drops_leave_it_ends_a_large_bounds_growth(programs, wait_ms, is_held):
     programs.lower(total_bps=4 * G, level_bps={Group.L2: 4 * G})
     connection = Connection(programs).connect()
-    raised_bytes = receive_below_the_total(connection)
+
+    def receive_below_the_total(wait_ns):
+        """Receive the last packet of each window, and return the last window in bytes."""
+        for _ in range(200):
+            window_bytes = connection.send() << 7
+            connection.received += window_bytes - SEGMENT_BYTES
+            pause(0.0002)
+            connection.receive(wire_bytes=60_000, wait_ns=wait_ns)
+        return window_bytes
+
+    raised_bytes = receive_below_the_total(0)
     assert raised_bytes > 1_000_000
     assert programs.read(LOOPBACK).held_cycles == 0
-    assert (receive_below_the_total(connection, wait_ns=wait_ms * MS) < raised_bytes) == is_held
+    assert (receive_below_the_total(wait_ms * MS) < raised_bytes) == is_held
     assert (programs.read(LOOPBACK).held_cycles > 0) == is_held
-
-
-@pytest.mark.kernel("virtual-time")
-def test_a_raised_window_returns_to_the_formula_when_its_teams_part_ends(programs):
-    team_group = Group.L2 + GROUP_KINDS
-    programs.lower(total_bps=4 * G, level_bps={team_group: 4 * G})
-    programs.set_groups({LOOPBACK: team_group})
-    connection = Connection(programs).connect()
-    assert receive_below_the_total(connection) > 1_000_000
-    programs.lower(total_bps=4 * G, level_bps={Group.L2: 4 * G})
-    programs.set_groups({LOOPBACK: Group.L2})
-    assert receive_below_the_total(connection, windows=3) < 400_000
 
 
 def read_with_pauses(programs, group, *, pause_s, gaps_s, is_link_idle=True):

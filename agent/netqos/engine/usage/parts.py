@@ -67,11 +67,6 @@ class Division:
     content_bps: Mapping[Team, float] = field(default_factory=dict)
     released: Set[Team] = frozenset()
 
-    @property
-    def binding_parts(self) -> Mapping[Team, int]:
-        """The parts of the teams that are not released."""
-        return {team: bps for team, bps in self.parts.items() if team not in self.released}
-
 
 def divide(earlier: Division, team_loads: Mapping[Team, Load], capacity: Capacity) -> Division:
     """Return the division after an interval in which `earlier` applied."""

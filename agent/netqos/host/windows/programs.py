@@ -129,20 +129,18 @@ class WindowPrograms(PodPrograms):
         for group, rate_bps in level_bps.items():
             kind_bps[group % GROUP_KINDS] += rate_bps
 
-        # This divides the queue time and not the total, which also scales each connection's extra time. All windows of
-        # a team would otherwise double at once when its part ends.
-        def share_of_queue(group: int) -> float:
+        def own_total_bps(group: int) -> int:
             sum_bps = kind_bps[group % GROUP_KINDS]
-            return level_bps[group] / sum_bps if sum_bps else 1
+            return total_bps * level_bps[group] // sum_bps if sum_bps else total_bps
 
         queue_s = min(max(8 * _QUEUE_BYTES / total_bps, _MIN_QUEUE_S), _MAX_QUEUE_S)
         self._write_settings(
             {
                 group: _SETTINGS.pack(
                     round((time.monotonic() + LEASE_S) * _US_PER_S),
-                    total_bps // _BPS_PER_BYTE_PER_MS,
+                    own_total_bps(group) // _BPS_PER_BYTE_PER_MS,
                     rate_bps // _BPS_PER_BYTE_PER_MS,
-                    round(share_of_queue(group) * queue_s * _US_PER_S),
+                    round(queue_s * _US_PER_S),
                 )
                 for group, rate_bps in level_bps.items()
             }

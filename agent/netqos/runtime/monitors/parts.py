@@ -11,7 +11,6 @@ from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.controls import Controls
 from netqos.runtime.monitors.usage import UsageMonitor
-from netqos.runtime.monitors.windows import WindowMonitor
 from netqos.status.rates.means import RateLog
 
 INTERVAL_S, QUIET_INTERVAL_S, UNUSED_INTERVAL_S = 0.25, 0.5, 2.0
@@ -29,15 +28,12 @@ _UNDIVIDED: Final = PerDirection(tx=Division(), rx=Division())
 class PartsMonitor(Monitor):
     """Steps `netqos.engine.usage.parts` after each interval of `UsageMonitor`, and tells that monitor the result."""
 
-    def __init__(
-        self, usage: UsageMonitor, rates: RateLog, controls: Controls, windows: WindowMonitor
-    ) -> None:
-        """`usage` has the pods' rates, and `rates` those of the levels. `windows` follows the parts of the ingress."""
+    def __init__(self, usage: UsageMonitor, rates: RateLog, controls: Controls) -> None:
+        """`usage` has the pods' rates, and `rates` those of the levels."""
         super().__init__()
         self._usage = usage
         self._rates = rates
         self._controls = controls
-        self._windows = windows
 
     def reset(self) -> None:
         """Have the next check lift all parts first, also those that an earlier daemon has left."""
@@ -69,7 +65,6 @@ class PartsMonitor(Monitor):
         is_applied = await self._controls.set_parts(new_parts)
         self._usage.parts = new_parts if is_applied else NO_PARTS
         self._divisions = divisions if is_applied else _UNDIVIDED
-        self._windows.follow_parts(self._divisions.rx.binding_parts)
 
     def _divide(
         self, sources: Sources, desired: DesiredState, direction: Direction, earlier: Division

@@ -69,6 +69,7 @@ class Monitors:
         self._add("guarantees", GuaranteeMonitor())
         self.allowances = self._add("allowances", AllowanceMonitor())
         self._add("balancing", BalancingMonitor(self.usage, controls))
+        self._add("parts", PartsMonitor(self.usage, rates, controls))
         self._add("bonds", BondMemberMonitor())
         self._add("counters", SlowCounterMonitor())
         self._add("downloads", DownloadsMonitor())
@@ -81,7 +82,6 @@ class Monitors:
         self.host_ports = self._add("ports", HostPortMonitor(self.link))
         self._add("tunnels", TunnelCarrierMonitor())
         self.windows = self._add("windows", WindowMonitor(clock.monotonic, self.usage, headroom))
-        self._add("parts", PartsMonitor(self.usage, rates, controls, self.windows))
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the monitors' findings and failures."""

@@ -72,7 +72,6 @@ class WindowMonitor(Monitor):
         self._programs = NodeWindowPrograms(monotonic)
         self._usage = usage
         self._traffic = WindowTraffic(usage, headroom)
-        self._parts: Mapping[Team, int] = {}
         self._has_started = False
         self._is_ingress_queued: bool | None = None
 
@@ -80,7 +79,6 @@ class WindowMonitor(Monitor):
         """Look up the devices again."""
         self.report = WindowReport()
         self._inputs: object = None
-        self._last_lease: tuple[DesiredState, Mapping[PodUid, Group], Ingress] | None = None
         self._devices: Mapping[int, PodUid] = {}
         self._states: Mapping[int, PodState] = {}
         self._read_s = -math.inf
@@ -89,7 +87,7 @@ class WindowMonitor(Monitor):
         self._upkeep_s = -math.inf
 
     async def check(self, sources: Sources) -> float:
-        """Follow the receivers, and renew or end their groups' leases."""
+        """Follow the receivers, and renew their groups' leases."""
         only_l2 = sources.reconciler.inputs.settings.value.loop.receive_windows is WindowScope.L2
         if not self._has_started:
             await self._programs.remove_leftovers()
@@ -118,17 +116,6 @@ class WindowMonitor(Monitor):
         report = self._report(receivers, is_active=is_active, now_s=sources.clock.monotonic())
         self.report = replace(report, only_l2=only_l2, receivers=frozenset(measured))
         return self._pause_s
-
-    def follow_parts(self, parts: Mapping[Team, int]) -> None:
-        """Give the groups the teams' parts of the ingress now, instead of in the next check.
-
-        A team that gets more than its group's rate seems to have too large windows. They would shrink until the link
-        is idle, and then grow back too fast for the queue outside the node.
-        """
-        has_changed = parts != self._parts
-        self._parts = parts
-        if has_changed and self._last_lease is not None:
-            self._lease(*self._last_lease)
 
     def fail(self, reason: str) -> None:
         """End the lease, and report why."""
@@ -221,11 +208,11 @@ class WindowMonitor(Monitor):
         self, desired: DesiredState, group_of: Mapping[PodUid, Group], ingress: Ingress
     ) -> Mapping[PodUid, int]:
         """Put the receivers into their groups, give a lease to each group that has any, and return the groups' keys."""
-        self._last_lease = desired, group_of, ingress
         followed = group_of.keys() & self._keys.values()
-        pods = pods_and_downloads(desired) if self._parts else ()
+        parts = self._usage.parts.rx
+        pods = pods_and_downloads(desired) if parts else ()
         team_of = {pod.uid: Team(pod.namespace, pod.level) for pod in pods}
-        group_keys, level_bps = lease(group_of, followed, ingress, team_of=team_of, parts=self._parts)
+        group_keys, level_bps = lease(group_of, followed, ingress, team_of=team_of, parts=parts)
         self._programs.lower(total_bps=ingress.total_bps, level_bps=level_bps)
         self._set_groups(group_keys)
         return group_keys

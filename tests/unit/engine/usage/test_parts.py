@@ -52,10 +52,9 @@ class FairLevel:
 def test_only_the_team_with_more_pods_gets_a_ceiling_which_ends_with_the_other_team():
     level = FairLevel()
     assert level.run(2, large=(20, GREEDY), small=(2, GREEDY)) == {"large": 30, "small": 30}
-    assert level.division.parts == level.division.binding_parts == {team("large"): 30 * M}
+    assert level.division.parts == {team("large"): 30 * M}
     level.run(1, large=(20, GREEDY))
     assert level.division.parts == {team("large"): 60 * M}  # its queue drains first
-    assert not level.division.binding_parts
     assert level.run(1, large=(20, GREEDY)) == {"large": 60}
     assert level.division == Division()
 
