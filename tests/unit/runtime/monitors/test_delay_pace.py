@@ -43,7 +43,7 @@ class Agent:
         self.addresses.update(peers)
         return dict.fromkeys(peers, self.handshake)
 
-    async def run(self, seconds, rx_bps=0):
+    async def run(self, seconds, rx_bps=0, *, tx_bytes=200):
         """Return the pauses between the probes."""
         node = SimpleNamespace(value=SimpleNamespace(name="own"))
         reconciler = SimpleNamespace(
@@ -63,7 +63,7 @@ class Agent:
             elif int(now_s) != read_s:
                 read_s = int(now_s)
                 self._uplinks.latest = UplinkBytes(
-                    1, {Direction.TX: {2: 200}, Direction.RX: {2: rx_bps // 8}}
+                    1, {Direction.TX: {2: tx_bytes}, Direction.RX: {2: rx_bps // 8}}
                 )
             sources = SimpleNamespace(reconciler=reconciler, clock=self.clock)
             self.clock.advance(await self.monitor.check(sources))
@@ -88,6 +88,15 @@ async def test_twice_a_minute_while_idle_and_at_most_twice_a_second_while_busy(a
     assert agent.ingress.probes >= 95
     await agent.run(6)
     assert min(await agent.run(600)) >= 25
+
+
+async def test_the_sliver_of_a_slow_counters_first_update_is_no_idle_link(tmp_path, monkeypatch):
+    agent = Agent(tmp_path, monkeypatch)
+    agent.handshake = 0.051
+    await agent.run(8, tx_bytes=0)
+    await agent.run(1, M // 4)
+    await agent.run(5, 60 * M)
+    assert "has not been idle" in agent.ingress.not_measured
 
 
 async def test_the_node_itself_is_skipped_and_the_port_is_the_agents(agent):
