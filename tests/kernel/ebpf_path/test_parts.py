@@ -61,7 +61,7 @@ def sum_bps(flows, start_s, end_s):
     ],
 )
 def test_the_end_of_a_part_puts_nothing_on_top_of_its_level(
-    team, total_bps, count, packets, size, shared_bps, is_raised_first
+    team, *, total_bps, count, packets, size, shared_bps, is_raised_first
 ):
     team.start(total_bps, count, shared_bps=shared_bps)
     uploads = team.upload(packets, size)
