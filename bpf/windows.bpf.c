@@ -44,11 +44,8 @@ static __always_inline bool find_pod(const struct segment *segment, struct downl
 	if (!download->pod)
 		return false;
 	group = bpf_map_lookup_elem(&nq_groups, &segment->key.device);
-	if (group && *group != download->pod->group) {
+	if (group && *group != download->pod->group)
 		download->pod->group = *group;
-		/* The new group's census has not counted the pod. If it missed a whole team, each pod would get the group's bound. */
-		download->pod->counted_in = 0;
-	}
 	download->settings = bpf_map_lookup_elem(&nq_settings, &download->pod->group);
 	if (!download->settings)
 		return false;

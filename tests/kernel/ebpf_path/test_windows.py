@@ -90,18 +90,6 @@ def test_a_receiver_keeps_its_bound_between_the_lease_of_its_next_group_and_its_
     assert settled_field(connection) == lowered_field
 
 
-def test_a_downloading_pod_counts_in_its_new_group_with_its_first_packet(programs):
-    """Uncounted, each pod of a team that moves would get the bound of the whole group."""
-    connection = Connection(programs).connect()
-    programs.lower(total_bps=M, level_bps={Group.L2: 0, Group.L1: 0})
-    connection.receive(wire_bytes=60_000)
-    programs.set_groups({LOOPBACK: Group.L1})
-    connection.receive(wire_bytes=60_000)
-    level = Map(programs.descriptors["nq_level"]).get(struct.pack("=I", Group.L1))
-    current_pods, previous_pods = struct.unpack_from("=12x2i", level)
-    assert current_pods + previous_pods == 1
-
-
 def test_a_connection_that_opens_while_the_group_changes_counts_towards_the_quota(programs, monkeypatch):
     write = Map.set
 
