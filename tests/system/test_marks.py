@@ -15,6 +15,7 @@ from netqos.rig.devices import batch
 from netqos.rig.networks import NETWORKS, PODS, REMOTE_PODS, ROUTED, WIRE
 from netqos.rig.node import Rig
 from testbed.checks.marks import PORT, UNMARKED, Bits, arriving_bits
+from testbed.features import find
 from testbed.namespaces.foreign import limit_as_cni
 from testbed.waiting import wait_until, wait_until_applied
 from tests.kernel.ebpf import tunnels
@@ -82,8 +83,22 @@ def marking(rig, backend, marks=MARKS, *, is_limited=False, **more):
         def configure(marks, **more):
             daemon.configure(configuration(rig, marks, **more) | sections)
 
-        wait_until_applied(daemon)
+        if is_limited and backend == "ebpf" and not find("tcx").is_present:
+            wait_until_only_the_ingress_is_refused(daemon, rig)
+        else:
+            wait_until_applied(daemon)
         yield daemon, configure
+
+
+def wait_until_only_the_ingress_is_refused(daemon, rig):
+    """Without tcx, the CNI's `ingress` qdisc keeps ebpf off each pod's ingress. The marks must work all the same."""
+
+    def is_refused(status):
+        result = status["backends"]["ebpf"]["last_result"]
+        subjects = [failure["subject"] for failure in result["failures"]] if result else []
+        return len(subjects) == len(rig.pods) and all("netqos_to_pod" in subject for subject in subjects)
+
+    daemon.client.wait_until("/v1/status", is_refused)
 
 
 def to_wire(rig, name, **datagram):
