@@ -24,7 +24,7 @@ REACHED, EXCEEDED = 0.9, 1.1
 """The fractions from which a guarantee or a limit counts as reached, and as exceeded."""
 
 BUSY_SHARE: Final = 0.2
-"""From this fraction of its share, a pod is busy if it has drops in a full level, or its shared limit is reached."""
+"""From this fraction of its share, a pod is busy if it has drops, and can be held by a shared limit or a part."""
 
 MIN_DELAYED: Final = 0.1
 """A pod without a queue of its own waits for its group if that delays more than this fraction of its packets."""
@@ -140,17 +140,21 @@ def uses(
     }
     bands = desired.directions[direction].levels
     group_causes = dict.fromkeys(_in_full_levels(pod_uses, bands, link) if bands else (), Cause.LEVEL)
+    bulk = set(group_causes)
     for limit, pods in desired.shared_limits.items():
-        busy = _at_group_limit(pod_uses, pods, limit.bps[direction] or math.inf, link=link)
-        group_causes |= dict.fromkeys(busy, Cause.SHARED_LIMIT)
+        held = _at_group_limit(pod_uses, pods, limit.bps[direction] or math.inf, link=link)
+        bulk |= _busy_among(pod_uses, held)
+        group_causes |= dict.fromkeys(held, Cause.SHARED_LIMIT)
     for team, pods in _teams_with_parts(measured, link).items():
-        for uid in _at_group_limit(pod_uses, pods, link.parts[team], link=link):
+        held = _at_group_limit(pod_uses, pods, link.parts[team], link=link)
+        bulk |= _busy_among(pod_uses, held)
+        for uid in held:
             group_causes[uid] = Cause.LEVEL
             pod_uses[uid] = pod_uses[uid]._replace(part_bps=link.parts[team])
     for pod, counters in measured:
         cause = group_causes.get(pod.uid)
         if cause or pod.limits_bps[direction] or pod.packet_rates[direction]:
-            use = pod_uses[pod.uid]._replace(cause=cause)
+            use = pod_uses[pod.uid]._replace(cause=cause, is_bulk=pod.uid in bulk)
             pod_uses[pod.uid] = (
                 _enforced(use, pod, direction, counters, seconds=seconds)
                 if link.observed_bps is None
@@ -223,10 +227,16 @@ def is_busy(use: Use, share_bps: float) -> bool:
     return use.rate_bps > 0 and use.rate_bps >= least_bps
 
 
+def _busy_among(pod_uses: Mapping[PodUid, Use], uids: Sequence[PodUid]) -> set[PodUid]:
+    """Return those of a group's pods that are not light. A light one may wait for the group too, but would take no more."""
+    share_bps = busy_rate((pod_uses[uid].rate_bps for uid in uids), host_rates=())
+    return {uid for uid in uids if is_busy(pod_uses[uid], share_bps)}
+
+
 def _at_group_limit(
     pod_uses: Mapping[PodUid, Use], pods: Sequence[DesiredPod], limit_bps: float, *, link: Link
 ) -> list[PodUid]:
-    """Return the busy pods under a shared limit or a part, if it is reached. It covers only what the uplinks carry."""
+    """Return the pods that a shared limit or a part may hold, if it is reached. It covers only what the uplinks carry."""
     rates_bps = {pod.uid: use.rate_bps for pod in pods if (use := pod_uses.get(pod.uid)) and use.rate_bps}
     sum_bps = sum(rates_bps.values())
     is_reached = (
@@ -254,12 +264,12 @@ def _enforced(
     }
     own = max(loads, key=loads.__getitem__)
     if loads[own] >= REACHED and (own is Cause.PACKET_RATE or not _is_shared_lower(use, pod, direction)):
-        use = use._replace(cause=own)
+        use = use._replace(cause=own, is_bulk=True)
     if use.cause is not None:
         # A packet that only used up the tokens of the pod's own limit shows no wait for its group.
         waits_for_own = counters.delays > 0 and loads[own] >= REACHED
         has_waited = waits_for_own or counters.has_waited or use.is_held_by_windows
-        return use._replace(held=float(has_waited), is_bulk=True, is_at_limit=loads[Cause.LIMIT] >= REACHED)
+        return use._replace(held=float(has_waited), is_at_limit=loads[Cause.LIMIT] >= REACHED)
     held = _held_in_bursts(counters, loads[own])
     return use._replace(cause=own, held=held) if held >= MIN_HELD else use
 

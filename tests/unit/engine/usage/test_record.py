@@ -6,7 +6,7 @@ import pytest
 
 from netqos.engine.usage import crowding, history
 from netqos.engine.usage.record import Cause, Interval, Link, PodCounters, uses
-from netqos.model.desired import NOTHING, Band, DesiredDirection, SharedLimit
+from netqos.model.desired import NOTHING, Band, DesiredDirection, SharedLimit, Team
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.settings.loader import parse_documents
 from netqos.status.enforcement import Enforcement
@@ -102,6 +102,18 @@ def test_while_observing_only_a_limit_that_is_exceeded_counts():
     assert causes([(L1, 10, 10), (L1, 11, 10), (L1, 79)], full) == [None, Cause.LIMIT, None]
     assert causes([(L1, 30)], full, shared=20) == [Cause.SHARED_LIMIT]
     assert causes([(L1, 30)], Link(observed_bps=8), shared=20) == [None]
+
+
+@pytest.mark.parametrize("group", ["shared limit", "part"])
+def test_a_service_beside_the_jobs_of_its_namespace_is_not_one_of_them(group):
+    """As a bulk receiver, it would get no headroom."""
+    pods = [*[(L1, 10)] * 4, (L1, 4)]
+    desired, _ = node(pods, shared=44 if group == "shared limit" else None)
+    desired = replace(desired, pods=tuple(replace(pod, name=f"a/{pod.uid}") for pod in desired.pods))
+    moved = {(pod.uid, TX): PodCounters(rate) for pod, (_level, rate) in zip(desired.pods, pods, strict=True)}
+    link = Link(parts={Team("a", L1): 8 * 44} if group == "part" else {})
+    found = uses(desired, TX, moved, 1.0, link=link)
+    assert [use.is_bulk for use in found.values()] == [True, True, True, True, False]
 
 
 def test_a_starved_pod_under_a_shared_limit_is_held():
