@@ -12,6 +12,7 @@ from bench.service.shapers import BACKENDS
 from netqos.model.levels import Direction, Level
 from netqos.rig.daemon import netqosctl
 from netqos.rig.node import Rig
+from netqos.rig.traffic import Datagrams, Traffic
 from netqos.testing.states import G, M
 from netqos_ebpf.backend import PART_LIFETIME_S
 from testbed.namespaces import open_loop
@@ -202,6 +203,30 @@ def test_with_ebpf_the_end_of_a_part_does_not_delay_a_service():
             pause(6)
         pause(4)
         assert load.result().delays[open_loop.SMALL_BYTES].percentile_s(90) < 0.005
+
+
+@on_both
+def test_a_part_is_not_taken_for_a_pause_between_bursts(backend):
+    """The burst makes the headroom stand by. It would slow the stream, and the parts' swings would keep it for good."""
+    requests = open_loop.Demand(direction=RX, rate_bps=M // 5, sizes={open_loop.SMALL_BYTES: 1})
+    stream = Datagrams(rate_bps=TOTAL_BPS // 3, segments=1)
+    with (
+        node(backend, LARGE | SMALL | team("service", 1, Level.L1)) as (rig, _),
+        meter(rig, RX, udp=frozenset(SMALL)) as counting,
+        Traffic(rig) as traffic,
+        open_loop.serving(requests, [rig.pod("service0")], rig.wire, seed=0, seconds=30),
+    ):
+        pause(3)
+        traffic.udp("small0", stream, towards_pod=True).start()
+        pause(3)
+        with jobs(rig, LARGE, RX):
+            pause(1)
+        pause(2)
+        with jobs(rig, LARGE, RX):
+            pause(8)
+            expected = {"small0": about(stream.rate_bps, 0.02), (*LARGE, *SMALL): at_least(0.88 * TOTAL_BPS)}
+            for _ in range(3):
+                assert_after(0, counting, expected)
 
 
 def test_receive_windows_follow_a_part_so_that_no_more_waits_on_the_node():

@@ -61,11 +61,13 @@ class Division:
 
     `content_bps` has the teams beside them that want no more, each with its last rate without a wait.
     The `released` teams need no ceiling any more, and have their level's whole rate as a last one.
+    `is_in_use` says that a team has used its ceiling on average over the interval, and not only in bursts.
     """
 
     parts: Mapping[Team, int] = field(default_factory=dict)
     content_bps: Mapping[Team, float] = field(default_factory=dict)
     released: Set[Team] = frozenset()
+    is_in_use: bool = False
 
 
 def divide(earlier: Division, team_loads: Mapping[Team, Load], capacity: Capacity) -> Division:
@@ -93,7 +95,13 @@ def divide(earlier: Division, team_loads: Mapping[Team, Load], capacity: Capacit
     released = (earlier.parts.keys() & team_loads.keys()) - parts.keys() - earlier.released
     for team in released:
         parts[team] = max(lent_bps[team.level], earlier.parts[team])
-    return Division(parts, content_bps, released)
+
+    # A ceiling that has just been raised cannot have been used yet, so the lower of the two counts.
+    is_in_use = any(
+        team_loads[team].rate_bps >= REACHED * min(part_bps, earlier.parts.get(team, part_bps))
+        for team, part_bps in parts.items()
+    )
+    return Division(parts, content_bps, released, is_in_use)
 
 
 def fair_rate(claims: Iterable[tuple[float, int]], capacity: float) -> float:

@@ -130,12 +130,12 @@ class Controller:
         settings: LoopSettings,
         *,
         has_bystanders: bool = False,
-        has_several_receivers: bool = False,
+        may_stand_by: bool = False,
         suspect_directions: Collection[Direction] = (),
     ) -> tuple[DecisionContext, ...] | None:
         """Run one tick and return its decisions, or None if no unit is due.
 
-        Headroom is taken only for bystanders. It outlasts a pause only if they need not be the ones that burst.
+        Headroom is taken only for bystanders, and outlasts the pause between two bursts only if it `may_stand_by`.
         In `suspect_directions`, single ticks must show whether the path is slower than the total.
         """
         attachment = self.attachment
@@ -144,7 +144,7 @@ class Controller:
             return None
         policies = self._without_headroom
         if has_bystanders:
-            policies = attachment.policies if has_several_receivers else self._without_standby
+            policies = attachment.policies if may_stand_by else self._without_standby
         decided = self._run_round(attachment.path, policies, due)
         for context in decided:
             direction = context.decision.unit.direction

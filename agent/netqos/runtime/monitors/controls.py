@@ -15,13 +15,11 @@ class Controls:
         """Act on whichever backends the reconciler runs at the time."""
         self._reconciler = reconciler
 
-    def set_headroom(
-        self, *, has_bystanders: bool, has_several_receivers: bool, has_other_senders: bool
-    ) -> None:
+    def set_headroom(self, *, has_bystanders: bool, may_stand_by: bool, has_other_senders: bool) -> None:
         """Allow or forbid ingress headroom, and have the loops forget what they know of senders that have changed."""
         for runner in self._reconciler.backend_set.runners.values():
             runner.loop.has_bystanders = has_bystanders
-            runner.loop.has_several_receivers = has_several_receivers
+            runner.loop.may_stand_by = may_stand_by
             if has_other_senders:
                 runner.loop.forget_senders()
 

@@ -8,6 +8,7 @@ from netqos.engine.usage.overload import Overload, Symptoms
 from netqos.model.levels import Direction
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.controls import Controls
+from netqos.runtime.monitors.parts import PartsMonitor
 from netqos.runtime.monitors.usage import UsageMonitor
 
 INTERVAL_S, QUIET_INTERVAL_S = 0.25, 0.5
@@ -20,10 +21,11 @@ URGENT_READING_S = 0.45
 class HeadroomMonitor(Monitor):
     """Steps `netqos.engine.usage.bystanders` and `netqos.engine.usage.overload`."""
 
-    def __init__(self, usage: UsageMonitor, controls: Controls) -> None:
+    def __init__(self, usage: UsageMonitor, parts: PartsMonitor, controls: Controls) -> None:
         """`usage` takes the readings."""
         super().__init__()
         self._usage = usage
+        self._parts = parts
         self._controls = controls
 
     def reset(self) -> None:
@@ -46,9 +48,12 @@ class HeadroomMonitor(Monitor):
             )
         bulk = self.bystanders.bulk
         is_present = self.bystanders.is_present
+        # The headroom stands by between bursts only if the bystanders need not be the ones that burst. And a team that
+        # its part holds back is a steady load, although the link then looks as if a job had paused.
+        may_stand_by = self.bystanders.has_several_receivers and not self._parts.holds_steady_downloads
         self._controls.set_headroom(
             has_bystanders=is_present,
-            has_several_receivers=self.bystanders.has_several_receivers,
+            may_stand_by=may_stand_by,
             has_other_senders=not before.bulk <= bulk,
         )
         self._overload = overload.step(

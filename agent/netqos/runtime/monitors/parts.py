@@ -14,7 +14,7 @@ from netqos.runtime.monitors.usage import UsageMonitor
 from netqos.status.rates.means import RateLog
 
 INTERVAL_S, QUIET_INTERVAL_S, UNUSED_INTERVAL_S = 0.25, 0.5, 2.0
-"""The pause between two checks: while a team has a ceiling, while none has, and while the levels are shared by pod."""
+"""The pause between two checks: with a ceiling or contention, with neither, and while the levels are shared by pod."""
 
 DIVIDED_SPAN_S: Final = 0.75
 """How long an interval lasts while a team has a ceiling.
@@ -40,6 +40,11 @@ class PartsMonitor(Monitor):
         self._divisions: PerDirection[Division] | None = None
         self._divided_s = 0.0
 
+    @property
+    def holds_steady_downloads(self) -> bool:
+        """Whether a team keeps using its whole part of the ingress."""
+        return self._divisions is not None and self._divisions.rx.is_in_use
+
     async def check(self, sources: Sources) -> float:
         """Divide the levels, if there is a new interval."""
         composition = sources.reconciler.enforced_composition
@@ -58,7 +63,8 @@ class PartsMonitor(Monitor):
                 for direction in Direction
             )
             await self._apply(PerDirection(tx=tx, rx=rx))
-        return QUIET_INTERVAL_S if self._usage.parts == NO_PARTS else INTERVAL_S
+        is_contended = any(context.decision.contention for context in sources.decisions(*Direction))
+        return INTERVAL_S if is_contended or self._usage.parts != NO_PARTS else QUIET_INTERVAL_S
 
     async def _apply(self, divisions: PerDirection[Division]) -> None:
         new_parts = divisions.map(lambda division: division.parts)
@@ -70,11 +76,17 @@ class PartsMonitor(Monitor):
         self, sources: Sources, desired: DesiredState, direction: Direction, earlier: Division
     ) -> Division:
         node = desired.directions[direction]
-        means = [self._rates.around(context.decision) for context in sources.decisions(direction)]
+        contexts = sources.decisions(direction)
+        means = [self._rates.around(context.decision) for context in contexts]
         if not (means and node.levels and node.total_bps and desired.has_one_total(direction)):
             return Division()
+        # The means leave out the headroom that stands by for a job's next burst, but no team can use it.
+        headroom_bps = max(
+            sum(mean.headroom_bps for mean in means),
+            sum(context.state.headroom.standby_bps for context in contexts),
+        )
         capacity = Capacity(
-            room_bps=node.total_bps - sum(mean.host_bps + mean.headroom_bps for mean in means),
+            room_bps=node.total_bps - headroom_bps - sum(mean.host_bps for mean in means),
             bands=node.levels,
             level_bps=PerLevel(*(sum(mean.rates_bps[level] for mean in means) for level in Level)),
         )

@@ -59,6 +59,22 @@ def test_only_the_team_with_more_pods_gets_a_ceiling_which_ends_with_the_other_t
     assert level.division == Division()
 
 
+def test_a_part_is_in_use_while_its_team_takes_all_of_it_and_not_for_bursts():
+    level = FairLevel()
+    for small in ((2, GREEDY), (2, GREEDY), (1, 10), (1, 10)):  # the last two raise the ceiling
+        level.run(1, large=(20, GREEDY), small=small)
+        assert level.division.is_in_use
+
+    bursts = {
+        team("large"): Load(15 * M, M, has_waited=True),
+        team("small"): Load(3 * M, 2 * M, has_waited=True),
+    }
+    capacity = Capacity(60 * M, PerLevel(BAND, BAND, BAND), PerLevel(0, 0, 18 * M))
+    division = parts.divide(Division(), bursts, capacity)
+    assert division.parts
+    assert not division.is_in_use
+
+
 def test_a_light_namespace_and_a_level_with_room_cause_no_ceiling():
     for teams in ({"large": (20, GREEDY), "light": (1, 1)}, {"large": (20, 2), "small": (1, 15)}):
         level = FairLevel()
