@@ -179,6 +179,6 @@ VERIFIED_ONCE int move_part_to_level(__u32 queue_id, __u32 slot, __u32 sharer, _
 	/* A pod that waited for the part would look light in the level, and skip that backlog. So spend its budget. */
 	message_time = time_of(MESSAGE_BYTES, ONCE(point->cost[level]));
 	if (ONCE(part_member->departure) > part->expires - arrival.horizon)
-		ONCE(arrival.member->light) = ONCE(queue->served) + 2 * with_unused_part(message_time);
+		spend_light_budget(arrival.member, queue, message_time);
 	return 0;
 }
