@@ -80,7 +80,7 @@ class DelayMonitor(Monitor):
         self._peers = Peers()
         self._candidates.reset()
         self._unjudged: list[dict[Peer, Handshake]] = []
-        self._have_counters_moved = False
+        self._had_counters_moved = False
         self._added: UplinkBytes | None = None
         self._added_s = 0.0
         self._setups: dict[Direction, object] = {}
@@ -106,7 +106,7 @@ class DelayMonitor(Monitor):
         latest = self._uplinks.latest
         if latest is None or reconciler.composition is None:
             self._unjudged.clear()
-            self._have_counters_moved = False
+            self._had_counters_moved = False
             self._added = None
             for own in self._records.values():
                 own.add_quiet(now_s)
@@ -179,10 +179,10 @@ class DelayMonitor(Monitor):
         if not self._unjudged:
             return []
         is_idle = now_s >= self._busy_until_s
-        if is_idle and not self._have_counters_moved and now_s - self._probed_s < MAX_PERIOD_S:
-            self._have_counters_moved = have_counters_moved
+        if is_idle and not self._had_counters_moved and now_s - self._probed_s < MAX_PERIOD_S:
+            self._had_counters_moved = have_counters_moved
             return []
-        self._have_counters_moved = False
+        self._had_counters_moved = False
         answers = [self._peers.add(handshakes, now_s, is_idle=is_idle) for handshakes in self._unjudged]
         self._unjudged.clear()
         return [record.combine(by_peer, now_s) for by_peer in answers if by_peer]
