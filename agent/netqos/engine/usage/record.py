@@ -8,7 +8,7 @@ from __future__ import annotations
 import enum
 import math
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Final, NamedTuple
@@ -139,13 +139,14 @@ def uses(
         for pod, sums in measured
     }
     bands = desired.directions[direction].levels
-    group_causes = dict.fromkeys(_in_full_levels(pod_uses, bands, link) if bands else (), Cause.LEVEL)
-    bulk = set(group_causes)
+    teams = _teams_with_parts(measured, link)
+    bulk = _in_full_levels(pod_uses, bands, link, teams) if bands else set()
+    group_causes = dict.fromkeys(bulk, Cause.LEVEL)
     for limit, pods in desired.shared_limits.items():
         held = _at_group_limit(pod_uses, pods, limit.bps[direction] or math.inf, link=link)
         bulk |= _busy_among(pod_uses, held)
         group_causes |= dict.fromkeys(held, Cause.SHARED_LIMIT)
-    for team, pods in _teams_with_parts(measured, link).items():
+    for team, pods in teams.items():
         held = _at_group_limit(pod_uses, pods, link.parts[team], link=link)
         bulk |= _busy_among(pod_uses, held)
         for uid in held:
@@ -192,10 +193,18 @@ def _teams_with_parts(
     return pods_by_team
 
 
-def _in_full_levels(pod_uses: Mapping[PodUid, Use], bands: PerLevel[Band], link: Link) -> list[PodUid]:
-    """Return the busy pods of the levels that would take more."""
+def _in_full_levels(
+    pod_uses: Mapping[PodUid, Use],
+    bands: PerLevel[Band],
+    link: Link,
+    teams: Mapping[Team, Sequence[DesiredPod]],
+) -> set[PodUid]:
+    """Return the busy pods of the levels that would take more.
+
+    The pods of the `teams`, which have parts, get smaller shares than the others. So they are compared only with each other.
+    """
     if link.observed_bps is not None:
-        return []
+        return set()
     members: dict[Level, dict[PodUid, float]] = defaultdict(dict)
     for uid, use in pod_uses.items():
         members[use.level][uid] = use.rate_bps
@@ -210,15 +219,26 @@ def _in_full_levels(pod_uses: Mapping[PodUid, Use], bands: PerLevel[Band], link:
             band.guarantee_bps if link.is_full and not is_lending else band.ceiling_bps
         )
 
-    def busy(level: Level) -> list[PodUid]:
+    def share_bps(level: Level, uids: Set[PodUid]) -> float:
         own = members[level]
         # This is the host's traffic, or that of a pod without counters, as when it has just changed its level.
         other_bps = rates_bps[level] - sum(own.values())
-        pods_bps = [bps for uid, bps in own.items() if uid != DOWNLOADS_UID]
-        share_bps = busy_rate(pods_bps, host_rates=(other_bps, own.get(DOWNLOADS_UID, 0)))
-        return [uid for uid in own if is_busy(pod_uses[uid], share_bps)]
+        pods_bps = [own[uid] for uid in uids - {DOWNLOADS_UID}]
+        return busy_rate(pods_bps, host_rates=(other_bps, own.get(DOWNLOADS_UID, 0)))
 
-    return [uid for level in filter(is_full, Level) for uid in busy(level)]
+    def busy(level: Level) -> set[PodUid]:
+        busy_uids: set[PodUid] = set()
+        without_part = set(members[level])
+        for team, pods in teams.items():
+            if team.level is level:
+                team_uids = [pod.uid for pod in pods]
+                busy_uids |= _busy_among(pod_uses, team_uids)
+                without_part.difference_update(team_uids)
+        # The pods without a part may all be light, so their share is at least that of the whole level.
+        open_share_bps = max(share_bps(level, without_part), share_bps(level, members[level].keys()))
+        return busy_uids | {uid for uid in without_part if is_busy(pod_uses[uid], open_share_bps)}
+
+    return {uid for level in filter(is_full, Level) for uid in busy(level)}
 
 
 def is_busy(use: Use, share_bps: float) -> bool:

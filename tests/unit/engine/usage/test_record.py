@@ -104,16 +104,37 @@ def test_while_observing_only_a_limit_that_is_exceeded_counts():
     assert causes([(L1, 30)], Link(observed_bps=8), shared=20) == [None]
 
 
-@pytest.mark.parametrize("group", ["shared limit", "part"])
-def test_a_service_beside_the_jobs_of_its_namespace_is_not_one_of_them(group):
+@pytest.mark.parametrize(
+    ("jobs", "service", "link", "shared"),
+    [
+        pytest.param({"a": [10] * 4}, ("a", 4), Link(), 44, id="under a shared limit"),
+        pytest.param({"a": [10] * 4}, ("a", 4), Link(parts={Team("a", L1): 8 * 44}), None, id="in a part"),
+        pytest.param(
+            {"a": [2] * 26, "b": [22] * 2},
+            ("b", 3),
+            Link(is_full=True, parts={Team("a", L1): 8 * 52}),
+            None,
+            id="beside a part with slower pods",
+        ),
+        pytest.param(
+            {"a": [9] * 11},
+            ("b", 1),
+            Link(is_full=True, parts={Team("a", L1): 8 * 100}),
+            None,
+            id="alone beside a part that is ending",
+        ),
+    ],
+)
+def test_a_service_beside_jobs_with_a_part_or_shared_limit_is_not_one_of_them(jobs, service, link, shared):
     """As a bulk receiver, it would get no headroom."""
-    pods = [*[(L1, 10)] * 4, (L1, 4)]
-    desired, _ = node(pods, shared=44 if group == "shared limit" else None)
-    desired = replace(desired, pods=tuple(replace(pod, name=f"a/{pod.uid}") for pod in desired.pods))
-    moved = {(pod.uid, TX): PodCounters(rate) for pod, (_level, rate) in zip(desired.pods, pods, strict=True)}
-    link = Link(parts={Team("a", L1): 8 * 44} if group == "part" else {})
-    found = uses(desired, TX, moved, 1.0, link=link)
-    assert [use.is_bulk for use in found.values()] == [True, True, True, True, False]
+    rows = [*((namespace, rate) for namespace, rates in jobs.items() for rate in rates), service]
+    desired, _ = node([(L1, rate) for _namespace, rate in rows], shared=shared)
+    pods, moved = [], {}
+    for pod, (namespace, rate) in zip(desired.pods, rows, strict=True):
+        pods.append(replace(pod, name=f"{namespace}/{pod.uid}"))
+        moved[pod.uid, TX] = PodCounters(rate)
+    found = uses(replace(desired, pods=tuple(pods)), TX, moved, 1.0, link=link)
+    assert [use.is_bulk for use in found.values()] == [True] * (len(rows) - 1) + [False]
 
 
 def test_a_starved_pod_under_a_shared_limit_is_held():
