@@ -61,13 +61,13 @@ class Division:
 
     `content_bps` has the teams beside them that want no more, each with its last rate without a wait.
     The `released` teams need no ceiling any more, and have their level's whole rate as a last one.
-    `is_in_use` says that a team has used its ceiling on average over the interval, and not only in bursts.
+    With `is_load_steady`, a team that could fill the link has used its ceiling for the whole interval.
     """
 
     parts: Mapping[Team, int] = field(default_factory=dict)
     content_bps: Mapping[Team, float] = field(default_factory=dict)
     released: Set[Team] = frozenset()
-    is_in_use: bool = False
+    is_load_steady: bool = False
 
 
 def divide(earlier: Division, team_loads: Mapping[Team, Load], capacity: Capacity) -> Division:
@@ -96,12 +96,11 @@ def divide(earlier: Division, team_loads: Mapping[Team, Load], capacity: Capacit
     for team in released:
         parts[team] = max(lent_bps[team.level], earlier.parts[team])
 
-    # A ceiling that has just been raised cannot have been used yet, so the lower of the two counts.
-    is_in_use = any(
-        team_loads[team].rate_bps >= REACHED * min(part_bps, earlier.parts.get(team, part_bps))
-        for team, part_bps in parts.items()
+    is_load_steady = any(
+        _has_used_its_part(team, team_loads[team], earlier) and _could_fill_link(team.level, capacity)
+        for team in parts
     )
-    return Division(parts, content_bps, released, is_in_use)
+    return Division(parts, content_bps, released, is_load_steady)
 
 
 def fair_rate(claims: Iterable[tuple[float, int]], capacity: float) -> float:
@@ -119,9 +118,19 @@ def fair_rate(claims: Iterable[tuple[float, int]], capacity: float) -> float:
     return math.inf
 
 
+def _has_used_its_part(team: Team, load: Load, earlier: Division) -> bool:
+    return load.rate_bps >= REACHED * earlier.parts.get(team, math.inf)
+
+
+def _could_fill_link(level: Level, capacity: Capacity) -> bool:
+    """Check that a level's own ceiling would let it take what the other levels leave."""
+    others_bps = sum(capacity.level_bps) - capacity.level_bps[level]
+    return others_bps + capacity.bands[level].ceiling_bps >= REACHED * capacity.room_bps
+
+
 def _demand_bps(team: Team, load: Load, earlier: Division) -> float:
     """Return what to leave for a team, which is infinite if it wants more than it has."""
-    if load.rate_bps >= REACHED * earlier.parts.get(team, math.inf):
+    if _has_used_its_part(team, load, earlier):
         return math.inf
     if not load.has_waited:
         return MARGIN * load.rate_bps

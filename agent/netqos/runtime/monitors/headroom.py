@@ -48,8 +48,8 @@ class HeadroomMonitor(Monitor):
             )
         bulk = self.bystanders.bulk
         is_present = self.bystanders.is_present
-        # The headroom stands by between bursts only if the bystanders need not be the ones that burst. And a team that
-        # its part holds back is a steady load, although the link then looks as if a job had paused.
+        # A lone job can look like its own bystander, so the standby between bursts needs several receivers.
+        # And while a part holds steady downloads back, the link only looks as if a job had paused.
         may_stand_by = self.bystanders.has_several_receivers and not self._parts.holds_steady_downloads
         self._controls.set_headroom(
             has_bystanders=is_present,

@@ -42,8 +42,8 @@ class PartsMonitor(Monitor):
 
     @property
     def holds_steady_downloads(self) -> bool:
-        """Whether a team keeps using its whole part of the ingress."""
-        return self._divisions is not None and self._divisions.rx.is_in_use
+        """Whether a team's downloads would keep the link full, if its part did not hold them back."""
+        return self._divisions is not None and self._divisions.rx.is_load_steady
 
     async def check(self, sources: Sources) -> float:
         """Divide the levels, if there is a new interval."""

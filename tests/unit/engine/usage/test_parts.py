@@ -59,20 +59,27 @@ def test_only_the_team_with_more_pods_gets_a_ceiling_which_ends_with_the_other_t
     assert level.division == Division()
 
 
-def test_a_part_is_in_use_while_its_team_takes_all_of_it_and_not_for_bursts():
-    level = FairLevel()
-    for small in ((2, GREEDY), (2, GREEDY), (1, 10), (1, 10)):  # the last two raise the ceiling
-        level.run(1, large=(20, GREEDY), small=small)
-        assert level.division.is_in_use
-
-    bursts = {
-        team("large"): Load(15 * M, M, has_waited=True),
-        team("small"): Load(3 * M, 2 * M, has_waited=True),
+@pytest.mark.parametrize(
+    ("earlier_part", "large", "ceiling", "is_steady"),
+    [
+        pytest.param(30, 29, 60, True, id="a team at its part"),
+        pytest.param(30, 15, 60, False, id="bursts below the part"),
+        pytest.param(None, 40, 60, False, id="a long burst before any part"),
+        pytest.param(9, 9, 18, False, id="a level whose ceiling leaves the link empty"),
+    ],
+)
+def test_a_load_is_steady_if_only_a_part_keeps_it_from_filling_the_link(
+    earlier_part, large, ceiling, is_steady
+):
+    earlier = Division({team("large"): earlier_part * M} if earlier_part else {})
+    loads = {
+        team("large"): Load(large * M, large * M / 20, has_waited=True),
+        team("small"): Load(4 * M, 2 * M, has_waited=True),
     }
-    capacity = Capacity(60 * M, PerLevel(BAND, BAND, BAND), PerLevel(0, 0, 18 * M))
-    division = parts.divide(Division(), bursts, capacity)
-    assert division.parts
-    assert not division.is_in_use
+    bands = PerLevel(BAND, BAND, Band(guarantee_bps=10 * M, ceiling_bps=ceiling * M))
+    division = parts.divide(earlier, loads, Capacity(60 * M, bands, PerLevel(0, 0, (large + 4) * M)))
+    assert team("large") in division.parts
+    assert division.is_load_steady == is_steady
 
 
 def test_a_light_namespace_and_a_level_with_room_cause_no_ceiling():
