@@ -21,7 +21,12 @@ from netqos.parsing.spellings import class_case_warnings, read_document
 from netqos.parsing.yaml import Mark, Node, merge
 from netqos.settings.convert import assemble, parse_nodeslo_format
 from netqos.settings.locations import amount_locations
-from netqos.settings.namespace_notices import bypassed_shared_limits, hidden_entries, impossible_patterns
+from netqos.settings.namespace_notices import (
+    bypassed_shared_limits,
+    hidden_entries,
+    impossible_patterns,
+    unused_weights,
+)
 from netqos.settings.notices import file_notices, hidden_pools
 from netqos.settings.schema import Config
 from netqos.settings.schema_errors import INVALID_KEY, issues_of
@@ -76,6 +81,7 @@ def settings_of(root: Node, *, check: Check | None = None) -> tuple[Settings, li
             *impossible_patterns(settings, root),
             *hidden_pools(settings.pools, root),
             *hidden_entries(settings.namespaces or (), root),
+            *unused_weights(settings, root),
             *bypassed_shared_limits(settings, root),
         ),
     )

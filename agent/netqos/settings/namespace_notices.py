@@ -1,4 +1,4 @@
-"""Warn about entries of `policy.namespaces` that would miss some pods."""
+"""Warn about entries of `policy.namespaces` that would miss some pods, or have no effect."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
 
 from netqos.model.health import Finding, warning
-from netqos.model.inputs import NO_SHARED_LIMITS, NamespaceRule
+from netqos.model.inputs import NO_SHARED_LIMITS, NamespaceRule, ShareBy
 from netqos.model.levels import Direction, Level
 from netqos.model.texts import format_value, join_alternatives
 from netqos.parsing.issues import Code
@@ -46,9 +46,9 @@ def _place(root: Node, index: int, position: int) -> str:
 
 
 def hidden_entries(entries: Sequence[NamespaceRule], root: Node) -> Iterator[Finding]:
-    """Report each pattern of an entry with `defaultLevel` or `sharedLimits` that an earlier entry covers."""
+    """Report each pattern of an entry with `defaultLevel`, `sharedLimits` or `weight` that an earlier entry covers."""
     for index, entry in enumerate(entries):
-        if entry.default_level is None and entry.shared_limits == NO_SHARED_LIMITS:
+        if entry.default_level is None and entry.shared_limits == NO_SHARED_LIMITS and entry.weight == 1:
             continue
         earlier = [glob for other in entries[:index] for glob in other.match]
         for position, pattern in enumerate(entry.match):
@@ -56,10 +56,22 @@ def hidden_entries(entries: Sequence[NamespaceRule], root: Node) -> Iterator[Fin
                 yield warning(
                     Code.POLICY.value,
                     _place(root, index, position),
-                    f"policy.namespaces[{index}] sets no default level or shared limit for {format_value(pattern)}, "
-                    f"because {format_value(hiding)} in an earlier entry matches first",
+                    f"policy.namespaces[{index}] sets no default level, shared limit or weight for "
+                    f"{format_value(pattern)}, because {format_value(hiding)} in an earlier entry matches first",
                     hint="move the entry up, or add its keys to the earlier one",
                 )
+
+
+def unused_weights(settings: Settings, root: Node) -> Iterator[Finding]:
+    """Report each entry with a `weight` while the levels are shared by pod."""
+    for index, entry in enumerate(settings.namespaces or ()):
+        if entry.weight != 1 and settings.share_by is ShareBy.POD:
+            yield warning(
+                Code.POLICY.value,
+                _place(root, index, 0),
+                f"policy.namespaces[{index}]: its weight has no effect, because the levels are shared by pod",
+                hint="set policy.shareBy to namespace, or delete the weight",
+            )
 
 
 def bypassed_shared_limits(settings: Settings, root: Node) -> Iterator[Finding]:

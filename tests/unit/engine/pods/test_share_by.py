@@ -21,6 +21,20 @@ def settings(keys):
 SHARED = settings("enable: true, shareBy: Namespace, namespaces: [{match: [ci], weight: 3}]")
 
 
+@pytest.mark.parametrize(
+    ("keys", "cause"),
+    [
+        ("namespaces: [{match: [ci], weight: 2}]", "shared by pod"),
+        ("shareBy: namespace, namespaces: [{match: ['*']}, {match: [ci], weight: 2}]", "matches first"),
+    ],
+)
+def test_a_weight_that_has_no_effect_is_reported(keys, cause):
+    (notice,) = settings(keys).notices
+    assert notice.subject == "netqos.yaml line 2"
+    assert cause in notice.message
+    assert not SHARED.notices
+
+
 def test_each_namespace_and_each_workload_is_a_team_with_its_weight():
     desired = composed([pod("ci/a"), pod("ci/b"), pod("web/c"), workload("ci")], settings=SHARED).desired
     weights = {team: [member.weight for member in pods] for team, pods in desired.teams.items()}
