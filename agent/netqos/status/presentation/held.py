@@ -187,18 +187,21 @@ def _shared_limit(view: AgentView, pod: PodView, direction: Direction) -> str:
 
 def _part(view: AgentView, pod: PodView, direction: Direction, part_bps: int) -> str:
     pods = view.composition.desired.pods if view.composition else ()
-    name = pod.namespace or pod.name
     others = (
         other for other in pods if other.level is pod.level and other.namespace != (pod.namespace or pod.uid)
     )
     rivals = busiest(others, view.usage.latest.uses[direction])
     named = " and ".join(f"{rival} uses {_rate(bps)}" for rival, bps in rivals.items())
-    if pod.uid == DOWNLOADS_UID:
-        owner, step = "the host's", "the host's downloads count as one namespace (policy.shareBy)"
-    else:
-        owner, step = "its namespace's", f"if {name} needs more, raise its weight in policy.namespaces"
+    owner = "the host's" if pod.uid == DOWNLOADS_UID else "its namespace's"
     beside = f", while {named}" if named else ""
-    return f"{owner} part of {pod.level.name}, which is {_rate(part_bps)} now{beside}: {step}"
+    return f"{owner} part of {pod.level.name}, which is {_rate(part_bps)} now{beside}: {_more_for_team(pod)}"
+
+
+def _more_for_team(pod: PodView) -> str:
+    """Say how the pod's team can get a larger part of its level."""
+    if pod.uid == DOWNLOADS_UID:
+        return "the host's downloads count as one namespace (policy.shareBy)"
+    return f"if {pod.namespace or pod.name} needs more, raise its weight in policy.namespaces"
 
 
 def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
@@ -218,6 +221,7 @@ def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
         decision.headroom_bps for unit, decision in view.loop.decisions.items() if unit.direction is direction
     )
     own_bps = view.usage.waits[pod.uid, direction][-1].use.rate_bps
+    team = pod.namespace or pod.name
     if rivals := [
         user.name
         for user in users
@@ -239,6 +243,8 @@ def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
         step = f"raise the level's ceiling of {_rate(ceiling_bps)} (policy.levels)"
     elif users and _is_in_l2_without_requests(pod):
         return f", while {named}"  # `_causes` adds the remedy, once for both directions
+    elif desired.shares_by_namespace and any(user.level is pod.level and user.name != team for user in users):
+        step = f"the namespaces share {pod.level.name} by weight; {_more_for_team(pod)}"
     elif any(user.level is pod.level for user in users) and _has_equal_share(pod, uses):
         step = f"it gets its equal share of {pod.level.name}, as intended"
         if any(user.level is not pod.level for user in users):

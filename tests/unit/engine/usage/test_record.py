@@ -156,7 +156,7 @@ def test_what_shows_a_wait_for_the_level(other, signs, held):
     assert (use.cause, use.held) == (Cause.LEVEL, held)
 
 
-def sentence(*seconds, loop=None):
+def sentence(*seconds, loop=None, weight=0):
     """Explain the first pod after these intervals."""
     usage = history.History()
     for start_s, pods in enumerate(seconds):
@@ -166,6 +166,7 @@ def sentence(*seconds, loop=None):
             Interval(start_s=start_s, end_s=start_s + 1, uses=PerDirection(tx=pod_uses, rx={})),
             pod_uses.keys(),
         )
+    desired = replace(desired, pods=tuple(replace(pod, weight=weight) for pod in desired.pods))
     first = desired.pods[0]
     snapshot = view(
         usage=usage, composition=replace(view().composition, desired=desired), loop=loop or LoopView()
@@ -188,6 +189,12 @@ def sentence(*seconds, loop=None):
 def test_explain_names_the_other_users_and_a_step_that_helps(pods, parts):
     text = sentence(pods)
     assert all(part in text for part in parts), text
+
+
+def test_a_team_without_a_ceiling_learns_that_weights_decide_its_rate():
+    text = sentence([(L2, 67), (L2, 33)], weight=1)
+    assert "if team0 needs more, raise its weight" in text
+    assert "equal share" not in text
 
 
 def test_a_job_that_gives_up_the_headroom_is_not_told_to_raise_the_total():
