@@ -201,7 +201,7 @@ def _in_full_levels(
 ) -> set[PodUid]:
     """Return the busy pods of the levels that would take more.
 
-    The pods of the `teams`, which have parts, get smaller shares than the others. So they are compared only with each other.
+    The `teams` have parts, so their pods get smaller shares than the others, and are compared only within their team.
     """
     if link.observed_bps is not None:
         return set()
@@ -248,7 +248,7 @@ def is_busy(use: Use, share_bps: float) -> bool:
 
 
 def _busy_among(pod_uses: Mapping[PodUid, Use], uids: Sequence[PodUid]) -> set[PodUid]:
-    """Return those of a group's pods that are not light. A light one may wait for the group too, but would take no more."""
+    """Return those of a group's pods that are not light. A light one may wait too, but would take no more."""
     share_bps = busy_rate((pod_uses[uid].rate_bps for uid in uids), host_rates=())
     return {uid for uid in uids if is_busy(pod_uses[uid], share_bps)}
 
@@ -256,7 +256,7 @@ def _busy_among(pod_uses: Mapping[PodUid, Use], uids: Sequence[PodUid]) -> set[P
 def _at_group_limit(
     pod_uses: Mapping[PodUid, Use], pods: Sequence[DesiredPod], limit_bps: float, *, link: Link
 ) -> list[PodUid]:
-    """Return the pods that a shared limit or a part may hold, if it is reached. It covers only what the uplinks carry."""
+    """Return the pods that a reached shared limit or part may hold. It covers only what the uplinks carry."""
     rates_bps = {pod.uid: use.rate_bps for pod in pods if (use := pod_uses.get(pod.uid)) and use.rate_bps}
     sum_bps = sum(rates_bps.values())
     is_reached = (
