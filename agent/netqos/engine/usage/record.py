@@ -234,8 +234,10 @@ def _in_full_levels(
                 team_uids = [pod.uid for pod in pods]
                 busy_uids |= _busy_among(pod_uses, team_uids)
                 without_part.difference_update(team_uids)
-        # The pods without a part may all be light, so their share is at least that of the whole level.
-        open_share_bps = max(share_bps(level, without_part), share_bps(level, members[level].keys()))
+        open_share_bps = share_bps(level, members[level].keys())
+        if len(without_part) < len(members[level]):
+            # The pods without a part may all be light, so their share is at least that of the whole level.
+            open_share_bps = max(open_share_bps, share_bps(level, without_part))
         return busy_uids | {uid for uid in without_part if is_busy(pod_uses[uid], open_share_bps)}
 
     return {uid for level in filter(is_full, Level) for uid in busy(level)}
