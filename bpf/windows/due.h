@@ -19,6 +19,11 @@
  */
 #define STANDING_BYTES (96 << 10)
 
+/* Where a turn is one frame, a pod is also ready for every turn if its data waits for this long. Twenty pods at 60 Mbit/s
+ * would otherwise grow their windows to 2 MB in all, through the link's queue.
+ */
+#define SPLIT_STANDING_TIME (16 * MILLISECOND)
+
 /* The bounded connections are due this percentage of their pod's traffic. Its other traffic, such as QUIC, fills the
  * pod's queue, through which small windows would get almost nothing.
  */
@@ -56,12 +61,13 @@ static __always_inline __s64 lost_time(const struct download *download, __s64 el
 	__u64 queued_bytes = pod_bytes * level_wait / elapsed; /* Little's law */
 	__s64 wait = at_total_rate(download->settings, level_wait);
 	__s64 short_wait = min(flight_time(download) / WAITING_PART, download->settings->queue_time);
+	bool is_standing = queued_bytes > STANDING_BYTES || (download->settings->is_split && level_wait > SPLIT_STANDING_TIME);
 
 	if (bounded_bytes < due_bounded_bytes)
 		return elapsed - elapsed * bounded_bytes / due_bounded_bytes;
 	if (wait > min(flight_time(download) / WAITING_PART, WAITING_QUEUE_TIMES * download->settings->queue_time))
 		lost = 0;
-	if (queued_bytes > STANDING_BYTES && wait > short_wait)
+	if (is_standing && wait > short_wait)
 		return min(lost, short_wait - wait);
 	if (download->pod->in_last_epoch < due_in_epoch)
 		lost += elapsed - (pod_bytes << EPOCH_SHIFT) / due_in_epoch;

@@ -55,6 +55,7 @@ struct settings {
 	__u32 total_rate; /* the ingress total */
 	__u32 level_rate; /* what the backend would give the group's receivers together */
 	__u32 queue_time; /* the queue that all windows together may cause */
+	__u32 is_split;   /* the backend splits their GSO packets, and serves them in turns of one frame */
 };
 
 /* A count of the pods or connections that have received data in this epoch or the last (census.h). */

@@ -22,7 +22,7 @@ from netqos.linux.network.topology import members_by_bond
 from netqos.model.desired import DesiredState, Parts
 from netqos.model.health import Finding, error
 from netqos.model.ids import PodUid
-from netqos.model.levels import PerDirection
+from netqos.model.levels import Level, PerDirection
 from netqos.model.plan import ApplyResult, ObservedState, Operation, Plan
 from netqos.model.quantities import bytes_per_s
 from netqos_tc import probe
@@ -354,6 +354,10 @@ class TcBackend:
             lambda teams: {minors[team]: bytes_per_s(bps) for team, bps in teams.items() if team in minors}
         )
         await self._open().balancer.set_parts(rates, self._scope.hierarchies, self._observed.specs)
+
+    def split_ingress_levels(self) -> frozenset[Level]:
+        """Return the levels of the IFB whose leaves split GSO packets."""
+        return self._scope.split_ingress_levels
 
     async def close(self) -> None:
         """Close the sockets. Shaping continues in the kernel."""

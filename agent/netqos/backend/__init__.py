@@ -17,6 +17,7 @@ from netqos.backend.api import (
     NftRunner,
     PacketWay,
     Rewriting,
+    Splitting,
     StateStore,
     Withholding,
 )
@@ -38,6 +39,7 @@ __all__ = [
     "NftRunner",
     "PacketWay",
     "Rewriting",
+    "Splitting",
     "StateStore",
     "Withholding",
 ]

@@ -283,6 +283,15 @@ class Dividing(Protocol):
         ...
 
 
+@runtime_checkable
+class Splitting(Protocol):
+    """A backend that can split GSO packets. A pod then needs a shorter queue for its share, and a smaller window."""
+
+    def split_ingress_levels(self) -> frozenset[Level]:
+        """Return the levels whose pods receive in turns of one frame. No I/O."""
+        ...
+
+
 class InnerDevice(NamedTuple):
     """A pod's own end of its device pair: the file of its network namespace, and its ifindex there."""
 

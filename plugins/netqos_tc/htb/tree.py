@@ -57,10 +57,14 @@ CONTROL_FILTERS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tree:
-    """The objects of one device, and the classes that the control loop adjusts (None with levels off)."""
+    """The objects of one device, and the classes that the control loop adjusts (None with levels off).
+
+    All leaves of the `split_levels` split GSO packets.
+    """
 
     specs: Mapping[Key, Spec]
     adjustable: AdjustableClasses | None
+    split_levels: frozenset[Level]
 
 
 def root_spec(ifindex: int) -> RootSpec:
@@ -106,7 +110,11 @@ def build_tree(
     if has_policers or any(member.extras.packet_rate for member in members.values()):
         builder.add_drop(specs)
     builder.weigh_downloads(specs)
-    return Tree(specs=specs, adjustable=adjustable if parameters.bands is not None else None)
+    return Tree(
+        specs=specs,
+        adjustable=adjustable if parameters.bands is not None else None,
+        split_levels=frozenset(filter(parameters.splits, Level)),
+    )
 
 
 def _by_shared_class(members: Mapping[int, Member]) -> dict[SharedClass | None, dict[int, Member]]:

@@ -16,7 +16,7 @@ from netqos.model.health import Finding
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
 from netqos.model.inputs import NO_LIMITS
-from netqos.model.levels import Direction
+from netqos.model.levels import Direction, Level
 from netqos.model.plan import Operation
 from netqos_tc.classifier import owners
 from netqos_tc.classifier import rules as pod_rules
@@ -411,6 +411,7 @@ class PlanScope:
     `pod_devices` holds the devices through which workloads are reached. `uids` and `names` are keyed by owner.
     `bridged` is as in `within_node.Limiters`. In the directions of `limited`, a pod's leaf has a lower ceiling than its
     level. `hierarchies` has the trees with levels, and `team_minors` the class that holds each team to its part.
+    `split_ingress_levels` is as in `netqos.backend.Splitting`.
     """
 
     is_shaping: bool = False
@@ -428,6 +429,7 @@ class PlanScope:
     hierarchies: Mapping[int, Hierarchy] = field(default_factory=dict)
     other_nic_leaves: tuple[int, ...] = ()
     team_minors: Mapping[Team, int] = field(default_factory=dict)
+    split_ingress_levels: frozenset[Level] = frozenset()
 
     @classmethod
     def of(cls, desired: DesiredState, layout: Layout) -> PlanScope:
@@ -436,6 +438,7 @@ class PlanScope:
         tunnelled = tuple(tunnel.index for tunnel in desired.tunnels)
         limiter_devices = (handles.limiter_device(key.ifindex, key.direction) for key in layout.limiters.pods)
         downloads = {Team(DOWNLOADS_UID, level): minor for level, minor in handles.DOWNLOADS.items()}
+        ingress_tree = layout.trees.get(handles.IFB_INDEX)
         return cls(
             is_shaping=bool(layout.specs),
             uplinks=uplinks,
@@ -452,6 +455,7 @@ class PlanScope:
             hierarchies={ifindex: Hierarchy(layout.trees[ifindex]) for ifindex in layout.adjustable},
             other_nic_leaves=tuple(layout.other_nic_leaves),
             team_minors={**downloads, **layout.placed.shared},
+            split_ingress_levels=ingress_tree.split_levels if ingress_tree else frozenset(),
         )
 
 

@@ -23,7 +23,7 @@ from netqos.host.pod_programs import U32, PodPrograms
 from netqos.linux.ebpf import libbpf
 from netqos.linux.ebpf.syscall import Descriptor
 from netqos.linux.traffic_control import tc
-from netqos.model.windows import COUNTED, GROUP_KINDS, Treatment
+from netqos.model.windows import COUNTED, GROUP_KINDS, Group, Treatment
 
 LEASE_S: Final = 4.0
 
@@ -40,7 +40,7 @@ _MIN_QUEUE_S: Final = 0.0005
 _MAX_QUEUE_S: Final = 0.002
 """The windows allow for a queue of about one and a half GSO packets, within these times."""
 
-_SETTINGS: Final = struct.Struct("=QIII")
+_SETTINGS: Final = struct.Struct("=QIIII")
 _CONNECTION: Final = struct.Struct("=4xIQ")
 _ESTABLISHED: Final = 3  # enum stage
 _POD: Final = struct.Struct(f"=8xQ{len(COUNTED)}Q")
@@ -116,14 +116,17 @@ class WindowPrograms(PodPrograms):
                 self._map("nq_groups").set(U32.pack(key), U32.pack(group))
         self._groups = dict(groups)
 
-    def lower(self, *, total_bps: int, level_bps: Mapping[int, int]) -> None:
+    def lower(
+        self, *, total_bps: int, level_bps: Mapping[int, int], split_kinds: Collection[Group] = ()
+    ) -> None:
         """Lower the windows of these groups for the next `LEASE_S`.
 
         The leases of other groups run out by themselves. If they ended here, a receiver that is about to leave such a
         group would offer its socket's whole window, which cannot be taken back.
 
         `level_bps` is the part of the ingress total that each group's receivers can get together. The groups of one
-        level divide the level's queue in proportion to that.
+        level divide the level's queue in proportion to that. The backend serves the groups of `split_kinds` in turns of
+        one frame.
         """
         kind_bps = Counter[int]()
         for group, rate_bps in level_bps.items():
@@ -141,6 +144,7 @@ class WindowPrograms(PodPrograms):
                     own_total_bps(group) // _BPS_PER_BYTE_PER_MS,
                     rate_bps // _BPS_PER_BYTE_PER_MS,
                     round(queue_s * _US_PER_S),
+                    group % GROUP_KINDS in split_kinds,
                 )
                 for group, rate_bps in level_bps.items()
             }

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from netqos.backend import EnteringPods
+from netqos.backend import Backend, EnteringPods, Splitting
 from netqos.engine.usage.record import pods_and_downloads
 from netqos.engine.windows import coverage
 from netqos.engine.windows.coverage import Coverage
@@ -105,13 +105,12 @@ class WindowMonitor(Monitor):
         ingress = self._traffic.measure(sources, desired, rest_of_host_bps=self._read(measured, now_s))
         active = self._traffic.active(desired, now_s)
         group_of = groups(receivers, active, heavy=ingress.heavy)
-        group_keys = self._lease(
-            desired, group_of, ingress
-        )  # first, because attaching can take long, or fail
+        # The lease comes first, because attaching can take long, or fail.
+        group_keys = self._lease(sources, desired, group_of, ingress)
         keys = self._keys
         await self._follow(sources, desired, receivers, group_keys)
         if self._keys != keys:
-            self._lease(desired, group_of, ingress)
+            self._lease(sources, desired, group_of, ingress)
         is_active = is_lowering(group_of, active, heavy=ingress.heavy)
         report = self._report(receivers, is_active=is_active, now_s=sources.clock.monotonic())
         self.report = replace(report, only_l2=only_l2, receivers=frozenset(measured))
@@ -205,7 +204,7 @@ class WindowMonitor(Monitor):
         return 8 * host_bytes / seconds
 
     def _lease(
-        self, desired: DesiredState, group_of: Mapping[PodUid, Group], ingress: Ingress
+        self, sources: Sources, desired: DesiredState, group_of: Mapping[PodUid, Group], ingress: Ingress
     ) -> Mapping[PodUid, int]:
         """Put the receivers into their groups, give a lease to each group that has any, and return the groups' keys."""
         followed = group_of.keys() & self._keys.values()
@@ -213,7 +212,13 @@ class WindowMonitor(Monitor):
         pods = pods_and_downloads(desired) if parts else ()
         team_of = {pod.uid: Team(pod.namespace, pod.level) for pod in pods}
         group_keys, level_bps = lease(group_of, followed, ingress, team_of=team_of, parts=parts)
-        self._programs.lower(total_bps=ingress.total_bps, level_bps=level_bps)
+        split_kinds = {
+            Group.of(level)
+            for backend in _backends(sources)
+            if isinstance(backend, Splitting)
+            for level in backend.split_ingress_levels()
+        }
+        self._programs.lower(total_bps=ingress.total_bps, level_bps=level_bps, split_kinds=split_kinds)
         self._set_groups(group_keys)
         return group_keys
 
@@ -237,10 +242,9 @@ class WindowMonitor(Monitor):
             for pod in desired.pods
             if pod.addresses and pod.uid in receivers and not receivers[pod.uid].exclusion
         }
-        backends = [runner.backend for runner in sources.reconciler.backend_set.runners.values()]
         inner_devices = {
             index: device
-            for backend in backends
+            for backend in _backends(sources)
             if isinstance(backend, EnteringPods)
             for index, device in backend.inner_devices().items()
         }
@@ -293,6 +297,10 @@ class WindowMonitor(Monitor):
             can_adopt=programs.can_adopt,
             pods=pods,
         )
+
+
+def _backends(sources: Sources) -> list[Backend]:
+    return [runner.backend for runner in sources.reconciler.backend_set.runners.values()]
 
 
 def _why_no_levels(sources: Sources) -> str:
