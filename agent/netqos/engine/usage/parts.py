@@ -38,6 +38,7 @@ STEADY, RAISE = 0.1, 1.15
 """If it then waits, but its rate changes by less than the first fraction, it is left the second multiple of that rate.
 
 Such a wait is mostly chance in a nearly full level. A team that does want more takes the raise, and then gets its part.
+A raise that is not taken leaves the level partly unused, so the next interval has none.
 """
 
 DIVIDED: Final = 0.98
@@ -60,6 +61,7 @@ class Division:
     """The teams' ceilings in one direction.
 
     `content_bps` has the teams beside them that want no more, each with its last rate without a wait.
+    Of those, the `raised` teams are left `RAISE` times that rate.
     The `released` teams need no ceiling any more, and have their level's whole rate as a last one.
     With `is_load_steady`, a team that could fill the link has used its ceiling for the whole interval.
     """
@@ -68,6 +70,7 @@ class Division:
     content_bps: Mapping[Team, float] = field(default_factory=dict)
     released: Set[Team] = frozenset()
     is_load_steady: bool = False
+    raised: Set[Team] = frozenset()
 
 
 def divide(earlier: Division, team_loads: Mapping[Team, Load], capacity: Capacity) -> Division:
@@ -100,7 +103,8 @@ def divide(earlier: Division, team_loads: Mapping[Team, Load], capacity: Capacit
         _has_used_its_part(team, team_loads[team], earlier) and _could_fill_link(team.level, capacity)
         for team in parts
     )
-    return Division(parts, content_bps, released, is_load_steady)
+    raised = {team for team in content_bps if team_loads[team].has_waited} - earlier.raised
+    return Division(parts, content_bps, released, is_load_steady, raised)
 
 
 def fair_rate(claims: Iterable[tuple[float, int]], capacity: float) -> float:
@@ -135,7 +139,9 @@ def _demand_bps(team: Team, load: Load, earlier: Division) -> float:
     if not load.has_waited:
         return MARGIN * load.rate_bps
     content_bps = earlier.content_bps.get(team, 0)
-    return RAISE * content_bps if math.isclose(load.rate_bps, content_bps, rel_tol=STEADY) else math.inf
+    if not math.isclose(load.rate_bps, content_bps, rel_tol=STEADY):
+        return math.inf
+    return MARGIN * load.rate_bps if team in earlier.raised else RAISE * content_bps
 
 
 def _ceilings(

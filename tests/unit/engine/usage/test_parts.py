@@ -108,6 +108,14 @@ def test_a_chance_wait_of_a_steady_team_costs_the_others_little():
     assert level.run(5, large=(20, GREEDY), small=(1, 10))["large"] >= 46
 
 
+def test_a_raise_that_is_not_taken_is_offered_in_every_second_interval_only():
+    level = FairLevel(small={"has_waited": True})
+    level.division = Division({team("large"): 42 * M}, {team("small"): 15 * M})
+    used = [sum(level.run(1, large=(20, GREEDY), small=(1, 15)).values()) for _ in range(5)]
+    assert used[1:] == pytest.approx([56.55, 58.2, 56.55, 58.2])
+    assert level.run(4, large=(20, GREEDY), small=(1, GREEDY))["small"] >= 29
+
+
 def test_a_ceiling_leaves_room_for_minimums_and_is_not_set_above_a_shared_limit():
     for settings, expected in (
         ({"minimums_bps": 20 * M}, {team("large"): 40 * M}),
