@@ -103,12 +103,28 @@ static __always_inline void adjust_extra_time(const struct download *download, _
 		download->pod->held_cycles++;
 }
 
+/* Take back a raised window when the agent divides its level among the namespaces.
+ *
+ * The window has grown to last through a long wait on the node. For the team without a ceiling, that wait now ends, and the
+ * data would stand in the link's queue instead.
+ */
+static __always_inline void follow_parts(const struct download *download)
+{
+	struct connection *connection = download->connection;
+	bool has_parts = download->settings->has_parts;
+
+	if (has_parts && !connection->had_parts)
+		connection->extra_time = min(connection->extra_time, 0);
+	connection->had_parts = has_parts;
+}
+
 /* Follow a packet of the peer that has data. */
 static __always_inline void follow_data(struct __sk_buff *skb, struct segment *segment, const struct download *download)
 {
 	struct connection *connection = download->connection;
 
 	__sync_fetch_and_add(&download->pod->bounded_bytes, segment->wire_bytes);
+	follow_parts(download);
 	if (connection->cycle.began && (__u32)segment->now - connection->cycle.began > MAX_CYCLE_TIME) {
 		connection->cycle.began = 0;
 		connection->extra_time = max(connection->extra_time, 0) >> 1;

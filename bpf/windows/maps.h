@@ -55,7 +55,8 @@ struct settings {
 	__u32 total_rate; /* the ingress total */
 	__u32 level_rate; /* what the backend would give the group's receivers together */
 	__u32 queue_time; /* the queue that all windows together may cause */
-	__u32 is_split;   /* the backend splits their GSO packets, and serves them in turns of one frame */
+	bool is_split;    /* the backend splits their GSO packets, and serves them in turns of one frame */
+	bool has_parts;   /* a namespace in their level is held to its part */
 };
 
 /* A count of the pods or connections that have received data in this epoch or the last (census.h). */
@@ -148,6 +149,7 @@ struct connection {
 	bool is_accepted;
 	bool is_at_bound; /* the window is limited by the bound, and not by its start, the credit or the socket */
 	bool is_lowered; /* the pod's latest packet has offered less than its socket */
+	bool had_parts;  /* `has_parts` of its settings, at its latest data */
 
 	/* gateways.h */
 	__s32 keep_alive_bytes; /* received; each keep-alive takes its interval off */

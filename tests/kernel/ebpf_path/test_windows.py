@@ -13,7 +13,7 @@ import pytest
 from netqos.host.evidence.origins import Origin
 from netqos.host.windows import programs as window_programs
 from netqos.linux.ebpf.syscall import Map
-from netqos.model.windows import Group, Treatment
+from netqos.model.windows import GROUP_KINDS, Group, Treatment
 from testbed.bpf.programs import ACK, LOOPBACK, MS, SYN, G, M
 from testbed.bpf.windows import (
     FIN,
@@ -127,6 +127,41 @@ def test_a_queue_as_short_as_early_drops_leave_it_ends_a_large_bounds_growth(pro
     assert programs.read(LOOPBACK).held_cycles == 0
     assert (receive_below_the_total(wait_ms * MS) < raised_bytes) == is_held
     assert (programs.read(LOOPBACK).held_cycles > 0) == is_held
+
+
+def receive_slowly(connection, *, cycles, wait_ms=0):
+    """Receive the last packet of each window, after a wait on the node, and return the last window in bytes."""
+    for _ in range(cycles):
+        window_bytes = connection.send() << 7
+        connection.received += window_bytes - SEGMENT_BYTES
+        pause(0.001 + wait_ms / 1000)
+        connection.receive(wait_ns=wait_ms * MS)
+    return window_bytes
+
+
+@pytest.mark.kernel("virtual-time")
+@pytest.mark.parametrize(
+    ("split_kinds", "wait_ms", "shrinks"),
+    [({Group.L2}, 20, True), ({Group.L2}, 10, False), ({Group.L1}, 20, False)],
+)
+def test_with_turns_of_one_frame_a_long_wait_for_few_bytes_shrinks_a_window(
+    programs, split_kinds, wait_ms, shrinks
+):
+    programs.lower(total_bps=60 * M, level_bps={Group.L2: 60 * M}, split_kinds=split_kinds)
+    connection = Connection(programs).connect()
+    raised_bytes = receive_slowly(connection, cycles=30)
+    assert (receive_slowly(connection, cycles=8, wait_ms=wait_ms) < raised_bytes / 2) == shrinks
+
+
+@pytest.mark.kernel("virtual-time")
+@pytest.mark.parametrize(("divided", "shrinks"), [(Group.L2, True), (Group.L1, False)])
+def test_a_raised_window_starts_over_once_when_its_level_is_divided(programs, divided, shrinks):
+    programs.lower(total_bps=60 * M, level_bps={Group.L2: 60 * M})
+    connection = Connection(programs).connect()
+    raised_bytes = receive_slowly(connection, cycles=30)
+    programs.lower(total_bps=60 * M, level_bps={Group.L2: 60 * M, divided + GROUP_KINDS: M})
+    assert (receive_slowly(connection, cycles=3) < raised_bytes / 2) == shrinks
+    assert receive_slowly(connection, cycles=30) > raised_bytes / 2
 
 
 def read_with_pauses(programs, group, *, pause_s, gaps_s, is_link_idle=True):

@@ -40,7 +40,7 @@ _MIN_QUEUE_S: Final = 0.0005
 _MAX_QUEUE_S: Final = 0.002
 """The windows allow for a queue of about one and a half GSO packets, within these times."""
 
-_SETTINGS: Final = struct.Struct("=QIIII")
+_SETTINGS: Final = struct.Struct("=QIII??")
 _CONNECTION: Final = struct.Struct("=4xIQ")
 _ESTABLISHED: Final = 3  # enum stage
 _POD: Final = struct.Struct(f"=8xQ{len(COUNTED)}Q")
@@ -136,6 +136,7 @@ class WindowPrograms(PodPrograms):
             sum_bps = kind_bps[group % GROUP_KINDS]
             return total_bps * level_bps[group] // sum_bps if sum_bps else total_bps
 
+        kinds_with_parts = {group % GROUP_KINDS for group in level_bps if group >= GROUP_KINDS}
         queue_s = min(max(8 * _QUEUE_BYTES / total_bps, _MIN_QUEUE_S), _MAX_QUEUE_S)
         self._write_settings(
             {
@@ -145,6 +146,7 @@ class WindowPrograms(PodPrograms):
                     rate_bps // _BPS_PER_BYTE_PER_MS,
                     round(queue_s * _US_PER_S),
                     group % GROUP_KINDS in split_kinds,
+                    group % GROUP_KINDS in kinds_with_parts,
                 )
                 for group, rate_bps in level_bps.items()
             }

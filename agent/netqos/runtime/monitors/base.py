@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -39,6 +41,7 @@ class Monitor(ABC):
 
     def __init__(self) -> None:
         """Start without a reading."""
+        self._is_woken = asyncio.Event()
         self.reset()
 
     @abstractmethod
@@ -55,6 +58,17 @@ class Monitor(ABC):
 
         Let a failed request to the kernel raise its error. The registry logs it, and reports it if it lasts.
         """
+
+    async def pause(self, seconds: float) -> None:
+        """Wait until the next check is due, or until `wake_up` is called."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._is_woken.wait()
+        self._is_woken.clear()
+
+    def wake_up(self) -> None:
+        """Ask for the next check now. During a check, another one follows at once."""
+        self._is_woken.set()
 
     async def close(self) -> None:  # noqa: B027 - most monitors own nothing
         """Release the monitor's sockets and kernel objects."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from netqos.engine.usage import parts, record, team_loads
@@ -34,6 +35,8 @@ class PartsMonitor(Monitor):
         self._usage = usage
         self._rates = rates
         self._controls = controls
+        self.on_new_ingress_part: Callable[[], None] = lambda: None
+        """Lets the receive windows follow at once. Half a second later, their data would have filled the link's queue."""
 
     def reset(self) -> None:
         """Have the next check lift all parts first, also those that an earlier daemon has left."""
@@ -69,6 +72,8 @@ class PartsMonitor(Monitor):
     async def _apply(self, divisions: PerDirection[Division]) -> None:
         new_parts = divisions.map(lambda division: division.parts)
         is_applied = await self._controls.set_parts(new_parts)
+        if new_parts.rx.keys() - self._usage.parts.rx.keys():
+            self.on_new_ingress_part()
         self._usage.parts = new_parts if is_applied else NO_PARTS
         self._divisions = divisions if is_applied else _UNDIVIDED
 

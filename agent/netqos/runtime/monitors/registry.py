@@ -82,6 +82,7 @@ class Monitors:
         self.host_ports = self._add("ports", HostPortMonitor(self.link))
         self._add("tunnels", TunnelCarrierMonitor())
         self.windows = self._add("windows", WindowMonitor(clock.monotonic, self.usage, headroom))
+        parts.on_new_ingress_part = self.windows.wake_up
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the monitors' findings and failures."""
@@ -126,7 +127,7 @@ class Monitors:
                 error_count = 0
                 self._failures.pop(name, None)
             is_on_grid = pause_s % GRID_S == 0
-            await asyncio.sleep(pause_s - sources.clock.monotonic() % GRID_S if is_on_grid else pause_s)
+            await monitor.pause(pause_s - sources.clock.monotonic() % GRID_S if is_on_grid else pause_s)
 
 
 def _failure(name: str, problem: Exception) -> Finding:

@@ -29,13 +29,13 @@ async def test_a_failure_drops_the_results_and_is_reported_for_a_minute(agent_of
     agent_of(daemon)
     monitors, clock = daemon.monitors, daemon.host.clock
 
-    async def sleep(seconds):
+    async def pause(_monitor, seconds):
         seen.append(([finding.code for finding in monitors.findings()], seconds))
         clock.advance(seconds)
         if len(seen) == 4:
             raise EOFError
 
-    monkeypatch.setattr(asyncio, "sleep", sleep)
+    monkeypatch.setattr(FailsOnce, "pause", pause)
     with pytest.raises(EOFError):
         await monitors._run("new", monitors._add("new", FailsOnce()), sources(clock, None))
     assert seen == [
@@ -71,13 +71,21 @@ async def test_an_error_of_the_kernel_is_a_failure_only_if_it_lasts(
     monitor = monitors._add("new", CannotRead())
     monitor.failing_checks = failing_checks
 
-    async def sleep(seconds):
+    async def pause(_monitor, seconds):
         seen.append([finding.code for finding in monitors.findings()])
         clock.advance(seconds)
         if len(seen) == 8:
             raise EOFError
 
-    monkeypatch.setattr(asyncio, "sleep", sleep)
+    monkeypatch.setattr(FailsOnce, "pause", pause)
     with pytest.raises(EOFError):
         await monitors._run("new", monitor, sources(clock, None))
     assert seen == [*[["result"]] * 7, last_codes]
+
+
+async def test_a_wake_up_ends_one_pause():
+    monitor = FailsOnce()
+    monitor.wake_up()
+    await asyncio.wait_for(monitor.pause(3600), 30)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(monitor.pause(3600), 0.01)
