@@ -103,19 +103,19 @@ static __always_inline void adjust_extra_time(const struct download *download, _
 		download->pod->held_cycles++;
 }
 
-/* Take back a raised window when the agent divides its level among the namespaces.
+/* Take back a raised window when the agent begins to hold another namespace in the level to its part.
  *
- * The window has grown to last through a long wait on the node. For the team without a ceiling, that wait now ends, and the
- * data would stand in the link's queue instead.
+ * The window has grown to last through a long wait on the node. That wait now ends, and the data would stand in the link's
+ * queue instead. The team with the part keeps its windows, which would otherwise grow through that queue when the part ends.
  */
 static __always_inline void follow_parts(const struct download *download)
 {
 	struct connection *connection = download->connection;
-	bool has_parts = download->settings->has_parts;
+	bool is_beside_parts = download->settings->is_beside_parts;
 
-	if (has_parts && !connection->had_parts)
+	if (is_beside_parts && !connection->was_beside_parts)
 		connection->extra_time = min(connection->extra_time, 0);
-	connection->had_parts = has_parts;
+	connection->was_beside_parts = is_beside_parts;
 }
 
 /* Follow a packet of the peer that has data. */

@@ -55,8 +55,9 @@ struct settings {
 	__u32 total_rate; /* the ingress total */
 	__u32 level_rate; /* what the backend would give the group's receivers together */
 	__u32 queue_time; /* the queue that all windows together may cause */
-	bool is_split;    /* the backend splits their GSO packets, and serves them in turns of one frame */
-	bool has_parts;   /* a namespace in their level is held to its part */
+
+	bool is_split;        /* the backend splits their GSO packets, and serves them in turns of one frame */
+	bool is_beside_parts; /* other namespaces in their level are held to their parts, and they are not */
 };
 
 /* A count of the pods or connections that have received data in this epoch or the last (census.h). */
@@ -149,7 +150,7 @@ struct connection {
 	bool is_accepted;
 	bool is_at_bound; /* the window is limited by the bound, and not by its start, the credit or the socket */
 	bool is_lowered; /* the pod's latest packet has offered less than its socket */
-	bool had_parts;  /* `has_parts` of its settings, at its latest data */
+	bool was_beside_parts; /* at its latest data */
 
 	/* gateways.h */
 	__s32 keep_alive_bytes; /* received; each keep-alive takes its interval off */

@@ -154,12 +154,20 @@ def test_with_turns_of_one_frame_a_long_wait_for_few_bytes_shrinks_a_window(
 
 
 @pytest.mark.kernel("virtual-time")
-@pytest.mark.parametrize(("divided", "shrinks"), [(Group.L2, True), (Group.L1, False)])
-def test_a_raised_window_starts_over_once_when_its_level_is_divided(programs, divided, shrinks):
+@pytest.mark.parametrize(
+    ("divided", "own_group", "shrinks"),
+    [(Group.L2, Group.L2, True), (Group.L1, Group.L2, False), (Group.L2, Group.L2 + GROUP_KINDS, False)],
+    ids=["another team in its level", "a team in another level", "its own team"],
+)
+def test_a_raised_window_starts_over_once_when_another_team_of_its_level_gets_a_part(
+    programs, divided, own_group, shrinks
+):
     programs.lower(total_bps=60 * M, level_bps={Group.L2: 60 * M})
     connection = Connection(programs).connect()
     raised_bytes = receive_slowly(connection, cycles=30)
-    programs.lower(total_bps=60 * M, level_bps={Group.L2: 60 * M, divided + GROUP_KINDS: M})
+    level_bps = {Group.L2: M, divided + GROUP_KINDS: M} | {own_group: 60 * M}
+    programs.lower(total_bps=60 * M, level_bps=level_bps)
+    programs.set_groups({LOOPBACK: own_group})
     assert (receive_slowly(connection, cycles=3) < raised_bytes / 2) == shrinks
     assert receive_slowly(connection, cycles=30) > raised_bytes / 2
 

@@ -136,7 +136,7 @@ class WindowPrograms(PodPrograms):
             sum_bps = kind_bps[group % GROUP_KINDS]
             return total_bps * level_bps[group] // sum_bps if sum_bps else total_bps
 
-        kinds_with_parts = {group % GROUP_KINDS for group in level_bps if group >= GROUP_KINDS}
+        beside_parts = {group % GROUP_KINDS for group in level_bps if group >= GROUP_KINDS}
         queue_s = min(max(8 * _QUEUE_BYTES / total_bps, _MIN_QUEUE_S), _MAX_QUEUE_S)
         self._write_settings(
             {
@@ -146,7 +146,7 @@ class WindowPrograms(PodPrograms):
                     rate_bps // _BPS_PER_BYTE_PER_MS,
                     round(queue_s * _US_PER_S),
                     group % GROUP_KINDS in split_kinds,
-                    group % GROUP_KINDS in kinds_with_parts,
+                    group in beside_parts,
                 )
                 for group, rate_bps in level_bps.items()
             }
