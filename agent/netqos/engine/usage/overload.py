@@ -8,7 +8,7 @@ gets one under heavy drops, and a pod of L1 only if the line stays full.
 from __future__ import annotations
 
 from collections.abc import Mapping, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from netqos.engine.control.reasons import DecisionContext
@@ -106,6 +106,20 @@ def step(
         heavy_since_s=heavy_since_s,
         undrained_since_s=undrained_since_s,
         headroom_at_s=headroom_at_s,
+    )
+
+
+def after_new_part(state: Overload, beside_parts: Set[PodUid]) -> Overload:
+    """End the long queues of the pods that gain from a team's new part, and confirm the symptoms anew.
+
+    Their drops may have come from a share that was too small. A long queue would keep headroom for no reason.
+    """
+    return replace(
+        state,
+        batch=state.batch - beside_parts,
+        services=state.services - beside_parts,
+        heavy_since_s=None,
+        undrained_since_s=None,
     )
 
 

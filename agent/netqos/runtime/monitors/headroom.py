@@ -5,7 +5,9 @@ from __future__ import annotations
 from netqos.engine.usage import bystanders, overload
 from netqos.engine.usage.bystanders import Bystanders
 from netqos.engine.usage.overload import Overload, Symptoms
-from netqos.model.levels import Direction
+from netqos.engine.usage.record import pods_and_downloads
+from netqos.model.desired import Team
+from netqos.model.levels import Direction, Level
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.controls import Controls
 from netqos.runtime.monitors.parts import PartsMonitor
@@ -32,6 +34,7 @@ class HeadroomMonitor(Monitor):
         """Forget the pods' traffic."""
         self.bystanders = Bystanders()
         self._overload = Overload()
+        self._divided_levels: set[Level] = set()
 
     async def check(self, sources: Sources) -> float:
         """Check the control loops' latest decisions, and the latest interval if it is new."""
@@ -56,6 +59,7 @@ class HeadroomMonitor(Monitor):
             may_stand_by=may_stand_by,
             has_other_senders=not before.bulk <= bulk,
         )
+        self._follow_parts(sources)
         self._overload = overload.step(
             self._overload,
             sources.clock.monotonic(),
@@ -65,6 +69,21 @@ class HeadroomMonitor(Monitor):
         )
         self._controls.set_long_queues(self._overload.pods)
         return INTERVAL_S if is_contended else QUIET_INTERVAL_S
+
+    def _follow_parts(self, sources: Sources) -> None:
+        """Let the teams without a part do without long queues again, when their level gets its first part."""
+        parts = self._usage.parts.rx
+        divided_levels = {team.level for team in parts}
+        new_levels = divided_levels - self._divided_levels
+        self._divided_levels = divided_levels
+        composition = sources.reconciler.enforced_composition if new_levels else None
+        if composition is not None:
+            beside_parts = {
+                pod.uid
+                for pod in pods_and_downloads(composition.desired)
+                if pod.level in new_levels and Team(pod.namespace, pod.level) not in parts
+            }
+            self._overload = overload.after_new_part(self._overload, beside_parts)
 
     def _awaits_reading(self, now_s: float) -> bool:
         heavy_since_s = self._overload.heavy_since_s

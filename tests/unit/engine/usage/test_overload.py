@@ -3,7 +3,7 @@
 import pytest
 
 from netqos.engine.control.reasons import DecisionContext
-from netqos.engine.usage.overload import Overload, Symptoms, step
+from netqos.engine.usage.overload import Overload, Symptoms, after_new_part, step
 from netqos.engine.usage.record import Use
 from netqos.model.levels import Level
 from tests.unit.engine.control.full_line import Node, losing
@@ -27,6 +27,9 @@ class Ingress:
             )
         return self._state.pods
 
+    def divide(self, *, beside_parts):
+        self._state = after_new_part(self._state, beside_parts)
+
 
 @pytest.mark.parametrize(("dropped", "pods"), [(0.06, set()), (0.15, {"job"})])
 def test_only_heavy_drops_lengthen_a_queue(dropped, pods):
@@ -37,6 +40,14 @@ def test_the_start_of_a_job_lengthens_no_queue_although_it_takes_all_headroom():
     ingress = Ingress(job=JOB)
     ingress.long_queues_after(0.5, losing(0.3))
     assert not ingress.long_queues_after(10, losing(0.04))
+
+
+def test_a_pod_that_gains_from_a_new_part_loses_its_long_queue_unless_the_drops_go_on():
+    ingress = Ingress(stream=JOB, held=JOB)
+    assert ingress.long_queues_after(2, losing(0.15)) == {"stream", "held"}
+    ingress.divide(beside_parts={"stream"})
+    assert ingress.long_queues_after(0.5, losing(0.15)) == {"held"}
+    assert ingress.long_queues_after(1, losing(0.15)) == {"stream", "held"}
 
 
 def test_only_the_pods_that_lose_the_packets_get_a_long_queue():
