@@ -19,10 +19,15 @@
  */
 #define STANDING_BYTES (96 << 10)
 
-/* Where a turn is one frame, a pod is also ready for every turn if its data waits for this long. Twenty pods at 60 Mbit/s
- * would otherwise grow their windows to 2 MB in all, through the link's queue.
+/* A slow pod needs far less than that in two cases, if its data has waited for STANDING_TIME. A window grows through the
+ * link's queue, so on a slow link each needless step delays the services.
+ *
+ * - Where a turn is one frame, any queue is enough. Twenty pods at 60 Mbit/s would grow their windows to 2 MB in all.
+ * - Beside the parts of other namespaces, whose pods wait elsewhere, BESIDE_PARTS_BYTES are enough. With less, busy pods
+ *   would look light to the ebpf backend, and use up the budget with which a service skips the queue.
  */
-#define SPLIT_STANDING_TIME (16 * MILLISECOND)
+#define STANDING_TIME (16 * MILLISECOND)
+#define BESIDE_PARTS_BYTES (24 << 10)
 
 /* The bounded connections are due this percentage of their pod's traffic. Its other traffic, such as QUIC, fills the
  * pod's queue, through which small windows would get almost nothing.
@@ -37,6 +42,14 @@
 static __always_inline __s64 at_total_rate(const struct settings *settings, __u64 wait)
 {
 	return wait * settings->level_rate / (settings->total_rate ?: 1);
+}
+
+/* Check whether a pod is ready for each of its turns. */
+static __always_inline bool is_standing(const struct settings *settings, __u64 queued_bytes, __u64 wait)
+{
+	if (queued_bytes > STANDING_BYTES)
+		return true;
+	return wait > STANDING_TIME && (settings->is_split || (settings->is_beside_parts && queued_bytes > BESIDE_PARTS_BYTES));
 }
 
 /* Return the part of the `elapsed` time that the pod has lost, which is negative if it had more than its due.
@@ -61,13 +74,12 @@ static __always_inline __s64 lost_time(const struct download *download, __s64 el
 	__u64 queued_bytes = pod_bytes * level_wait / elapsed; /* Little's law */
 	__s64 wait = at_total_rate(download->settings, level_wait);
 	__s64 short_wait = min(flight_time(download) / WAITING_PART, download->settings->queue_time);
-	bool is_standing = queued_bytes > STANDING_BYTES || (download->settings->is_split && level_wait > SPLIT_STANDING_TIME);
 
 	if (bounded_bytes < due_bounded_bytes)
 		return elapsed - elapsed * bounded_bytes / due_bounded_bytes;
 	if (wait > min(flight_time(download) / WAITING_PART, WAITING_QUEUE_TIMES * download->settings->queue_time))
 		lost = 0;
-	if (is_standing && wait > short_wait)
+	if (is_standing(download->settings, queued_bytes, level_wait) && wait > short_wait)
 		return min(lost, short_wait - wait);
 	if (download->pod->in_last_epoch < due_in_epoch)
 		lost += elapsed - (pod_bytes << EPOCH_SHIFT) / due_in_epoch;

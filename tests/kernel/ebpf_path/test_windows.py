@@ -129,13 +129,13 @@ def test_a_queue_as_short_as_early_drops_leave_it_ends_a_large_bounds_growth(pro
     assert (programs.read(LOOPBACK).held_cycles > 0) == is_held
 
 
-def receive_slowly(connection, *, cycles, wait_ms=0):
+def receive_slowly(connection, *, cycles, wait_ms=0, wire_bytes=1500):
     """Receive the last packet of each window, after a wait on the node, and return the last window in bytes."""
     for _ in range(cycles):
         window_bytes = connection.send() << 7
         connection.received += window_bytes - SEGMENT_BYTES
         pause(0.001 + wait_ms / 1000)
-        connection.receive(wait_ns=wait_ms * MS)
+        connection.receive(wire_bytes=wire_bytes, wait_ns=wait_ms * MS)
     return window_bytes
 
 
@@ -151,6 +151,25 @@ def test_with_turns_of_one_frame_a_long_wait_for_few_bytes_shrinks_a_window(
     connection = Connection(programs).connect()
     raised_bytes = receive_slowly(connection, cycles=30)
     assert (receive_slowly(connection, cycles=8, wait_ms=wait_ms) < raised_bytes / 2) == shrinks
+
+
+@pytest.mark.kernel("virtual-time")
+@pytest.mark.parametrize(
+    ("parts_bps", "queued_bytes", "shrinks"),
+    [
+        ({Group.L2 + GROUP_KINDS: M}, 30_000, True),
+        ({Group.L2 + GROUP_KINDS: M}, 20_000, False),
+        ({}, 30_000, False),
+    ],
+)
+def test_beside_parts_a_long_wait_in_a_smaller_queue_shrinks_a_window(
+    programs, parts_bps, queued_bytes, shrinks
+):
+    programs.lower(total_bps=60 * M, level_bps={Group.L2: 60 * M, **parts_bps})
+    connection = Connection(programs).connect()
+    raised_bytes = receive_slowly(connection, cycles=30)
+    window_bytes = receive_slowly(connection, cycles=8, wait_ms=20, wire_bytes=queued_bytes)
+    assert (window_bytes < raised_bytes / 2) == shrinks
 
 
 @pytest.mark.kernel("virtual-time")
