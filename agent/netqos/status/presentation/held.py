@@ -221,7 +221,9 @@ def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
         decision.headroom_bps for unit, decision in view.loop.decisions.items() if unit.direction is direction
     )
     own_bps = view.usage.waits[pod.uid, direction][-1].use.rate_bps
-    team = pod.namespace or pod.name
+    # The host's traffic in L0 gets no ceiling, so no weight would help against it.
+    other_teams = {user.name for user in users if user.level is pod.level} - {pod.namespace or pod.name}
+    has_other_team = bool(other_teams - {HOST} if pod.level is Level.L0 else other_teams)
     if rivals := [
         user.name
         for user in users
@@ -243,7 +245,7 @@ def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
         step = f"raise the level's ceiling of {_rate(ceiling_bps)} (policy.levels)"
     elif users and _is_in_l2_without_requests(pod):
         return f", while {named}"  # `_causes` adds the remedy, once for both directions
-    elif desired.shares_by_namespace and any(user.level is pod.level and user.name != team for user in users):
+    elif desired.shares_by_namespace and has_other_team:
         step = f"the namespaces share {pod.level.name} by weight; {_more_for_team(pod)}"
     elif any(user.level is pod.level for user in users) and _has_equal_share(pod, uses):
         step = f"it gets its equal share of {pod.level.name}, as intended"
