@@ -123,6 +123,13 @@ def test_while_observing_only_a_limit_that_is_exceeded_counts():
             None,
             id="alone beside a part that is ending",
         ),
+        pytest.param(
+            {"b": [49] * 2},
+            ("a", 1),
+            Link(is_full=True, parts={Team("a", L1): 8 * 50}),
+            None,
+            id="alone in a part whose jobs have stopped",
+        ),
     ],
 )
 def test_a_service_beside_jobs_with_a_part_or_shared_limit_is_not_one_of_them(jobs, service, link, shared):
@@ -156,11 +163,11 @@ def test_what_shows_a_wait_for_the_level(other, signs, held):
     assert (use.cause, use.held) == (Cause.LEVEL, held)
 
 
-def sentence(*seconds, loop=None, weight=0):
+def sentence(*seconds, loop=None, weight=0, level_bps=FULL.level_bps):
     """Explain the first pod after these intervals."""
     usage = history.History()
     for start_s, pods in enumerate(seconds):
-        desired, pod_uses = node(pods)
+        desired, pod_uses = node(pods, FULL._replace(level_bps=level_bps))
         usage = history.step(
             usage,
             Interval(start_s=start_s, end_s=start_s + 1, uses=PerDirection(tx=pod_uses, rx={})),
@@ -195,6 +202,14 @@ def test_a_team_without_a_ceiling_learns_that_weights_decide_its_rate():
     text = sentence([(L2, 67), (L2, 33)], weight=1)
     assert "if team0 needs more, raise its weight" in text
     assert "equal share" not in text
+
+
+def test_a_team_is_not_told_to_raise_its_weight_against_the_hosts_uploads():
+    decision = replace(TX_CONTEXT.decision, rates_bps=PerLevel(480, 0, 320), at_s=0)
+    loop = LoopView(newest={decision.unit: replace(TX_CONTEXT, decision=decision)})
+    text = sentence([(L0, 30), (L2, 40)], loop=loop, weight=1, level_bps=decision.rates_bps)
+    assert "in L0" in text
+    assert "weight" not in text
 
 
 def test_a_job_that_gives_up_the_headroom_is_not_told_to_raise_the_total():
