@@ -71,7 +71,7 @@ class HeadroomMonitor(Monitor):
         return INTERVAL_S if is_contended else QUIET_INTERVAL_S
 
     def _follow_parts(self, sources: Sources) -> None:
-        """Let the teams without a part do without long queues again, when their level gets its first part."""
+        """When the first team of a level gets a part, end the long queues of the level's other teams."""
         parts = self._usage.parts.rx
         divided_levels = {team.level for team in parts}
         new_levels = divided_levels - self._divided_levels

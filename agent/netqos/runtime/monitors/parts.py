@@ -36,7 +36,7 @@ class PartsMonitor(Monitor):
         self._rates = rates
         self._controls = controls
         self.on_new_ingress_part: Callable[[], None] = lambda: None
-        """Lets the receive windows follow at once. Half a second later, their data would have filled the link's queue."""
+        """Lets the receive windows follow at once. Within half a second, the old ones would fill the link's queue."""
 
     def reset(self) -> None:
         """Have the next check lift all parts first, also those that an earlier daemon has left."""
@@ -72,7 +72,7 @@ class PartsMonitor(Monitor):
     async def _apply(self, divisions: PerDirection[Division]) -> None:
         new_parts = divisions.map(lambda division: division.parts)
         is_applied = await self._controls.set_parts(new_parts)
-        if new_parts.rx.keys() - self._usage.parts.rx.keys():
+        if is_applied and new_parts.rx.keys() - self._usage.parts.rx.keys():
             self.on_new_ingress_part()
         self._usage.parts = new_parts if is_applied else NO_PARTS
         self._divisions = divisions if is_applied else _UNDIVIDED

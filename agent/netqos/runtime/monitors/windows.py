@@ -35,6 +35,9 @@ from netqos.runtime.monitors.window_traffic import WindowTraffic
 INTERVAL_S, URGENT_INTERVAL_S = 0.5, 0.25
 """The pause between two checks, normally and while a pod may be about to get the programs."""
 
+MIN_RATE_SPAN_S: Final = 0.1
+"""A check that comes sooner after the last one keeps its rates. A single burst would look like a heavy download."""
+
 SETTLING_S: Final = 5.0
 """Devices are looked up in each check for this long after the pods or uplinks change, because they may appear later."""
 
@@ -82,6 +85,7 @@ class WindowMonitor(Monitor):
         self._devices: Mapping[int, PodUid] = {}
         self._states: Mapping[int, PodState] = {}
         self._read_s = -math.inf
+        self._rest_of_host_bps = 0.0
         self._coverage = Coverage()
         self._settled_s = -math.inf
         self._upkeep_s = -math.inf
@@ -102,7 +106,9 @@ class WindowMonitor(Monitor):
         desired, receivers = found
         now_s = sources.clock.monotonic()
         measured = {uid: receiver for uid, receiver in receivers.items() if not receiver.is_service}
-        ingress = self._traffic.measure(sources, desired, rest_of_host_bps=self._read(measured, now_s))
+        if now_s - self._read_s >= MIN_RATE_SPAN_S:
+            self._rest_of_host_bps = self._read(measured, now_s)
+        ingress = self._traffic.measure(sources, desired, rest_of_host_bps=self._rest_of_host_bps)
         active = self._traffic.active(desired, now_s)
         group_of = groups(receivers, active, heavy=ingress.heavy)
         # The lease comes first, because attaching can take long, or fail.
