@@ -23,8 +23,8 @@
  * link's queue, so on a slow link each needless step delays the services.
  *
  * - Where a turn is one frame, any queue is enough. Twenty pods at 60 Mbit/s would grow their windows to 2 MB in all.
- * - Beside the parts of other namespaces, whose pods wait elsewhere, BESIDE_PARTS_BYTES are enough. With less, busy pods
- *   would look light to the ebpf backend, and use up the budget with which a service skips the queue.
+ * - With the ebpf backend, BESIDE_PARTS_BYTES are enough beside the parts of other namespaces, whose pods wait elsewhere.
+ *   With less, busy pods would look light, and use up the budget with which a service skips the queue.
  */
 #define STANDING_TIME (16 * MILLISECOND)
 #define BESIDE_PARTS_BYTES (24 << 10)
@@ -45,11 +45,17 @@ static __always_inline __s64 at_total_rate(const struct settings *settings, __u6
 }
 
 /* Check whether a pod is ready for each of its turns. */
-static __always_inline bool is_standing(const struct settings *settings, __u64 queued_bytes, __u64 wait)
+static __always_inline bool is_standing(const struct download *download, __u64 queued_bytes, __s64 level_wait)
 {
+	const struct cycle *cycle = &download->connection->cycle;
+	/* With tc, the wait is an estimate, which is too high for a slow connection whose window arrives in one clump. */
+	__s64 certain_wait = min(level_wait, ahead(cycle->ack_sent, cycle->began));
+
 	if (queued_bytes > STANDING_BYTES)
 		return true;
-	return wait > STANDING_TIME && (settings->is_split || (settings->is_beside_parts && queued_bytes > BESIDE_PARTS_BYTES));
+	if (download->settings->is_split)
+		return certain_wait > STANDING_TIME;
+	return download->settings->is_beside_parts && cycle->wait > STANDING_TIME && queued_bytes > BESIDE_PARTS_BYTES;
 }
 
 /* Return the part of the `elapsed` time that the pod has lost, which is negative if it had more than its due.
@@ -79,7 +85,7 @@ static __always_inline __s64 lost_time(const struct download *download, __s64 el
 		return elapsed - elapsed * bounded_bytes / due_bounded_bytes;
 	if (wait > min(flight_time(download) / WAITING_PART, WAITING_QUEUE_TIMES * download->settings->queue_time))
 		lost = 0;
-	if (is_standing(download->settings, queued_bytes, level_wait) && wait > short_wait)
+	if (is_standing(download, queued_bytes, level_wait) && wait > short_wait)
 		return min(lost, short_wait - wait);
 	if (download->pod->in_last_epoch < due_in_epoch)
 		lost += elapsed - (pod_bytes << EPOCH_SHIFT) / due_in_epoch;

@@ -56,8 +56,8 @@ struct settings {
 	__u32 level_rate; /* what the backend would give the group's receivers together */
 	__u32 queue_time; /* the queue that all windows together may cause */
 
-	bool is_split;        /* the backend splits their GSO packets, and serves them in turns of one frame */
-	bool is_beside_parts; /* other namespaces in their level are held to their parts, and they are not */
+	bool is_split;        /* the backend splits the group's GSO packets, and serves its pods in turns of one frame */
+	bool is_beside_parts; /* the group has no part, but another group of its level has one */
 };
 
 /* A count of the pods or connections that have received data in this epoch or the last (census.h). */

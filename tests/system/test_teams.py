@@ -65,6 +65,8 @@ def test_a_small_team_gets_its_part_and_lends_what_it_does_not_need(direction, s
     assert min(result.both_percent, result.alone_percent, result.beside_stream_percent) >= 93
     assert result.stream_percent >= 99
     assert result.light_p99_ms <= 4
+    if direction is RX:  # windows that grow too far when the part ends make this 35 ms
+        assert result.light_p99_after_stop_ms <= 20
 
 
 @on_both

@@ -13,8 +13,10 @@ from netqos.rig.node import Rig
 from netqos.testing.states import M
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.checked_download import checked_download
-from testbed.namespaces.hop_line import add_line, network_for
+from testbed.namespaces.hop_line import add_distant_server, add_line, network_for
 from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
+from testbed.rates import assert_rates, at_least
+from testbed.setups.team_node import meter
 from testbed.waiting import pause
 
 pytestmark = [
@@ -28,11 +30,11 @@ LEVELS = {"service": Level.L1, "job": Level.L2}
 
 
 @contextlib.contextmanager
-def node(backend):
+def node(backend, levels=LEVELS, *, line_bps=TOTAL_BPS * 102 // 100):
     """Provide the rig, and a function that keeps its service active for some seconds."""
-    with Rig(tuple(LEVELS), network=network_for(TOTAL_BPS)) as rig, backend_sections(backend) as sections:
-        add_line(rig, TOTAL_BPS * 102 // 100, delay_ms=1)
-        settings = document(rig, LEVELS, node={"bandwidth": {"tx": TOTAL_BPS, "rx": TOTAL_BPS}}, **sections)
+    with Rig(tuple(levels), network=network_for(TOTAL_BPS)) as rig, backend_sections(backend) as sections:
+        add_line(rig, line_bps, delay_ms=1)
+        settings = document(rig, levels, node={"bandwidth": {"tx": TOTAL_BPS, "rx": TOTAL_BPS}}, **sections)
         with (
             running(rig, settings),
             thin_flow(rig.pod("service"), rig.wire, rig.wire.address, HEARTBEAT) as ask,
@@ -96,3 +98,22 @@ def test_a_download_whose_round_trip_keeps_growing_keeps_its_rate_beside_a_slow_
                 rig.wire.run(f"tc qdisc change dev wire0 root netem delay {delay_ms}ms limit 100000".split())
                 pause(4)
                 assert received_bps(rig) >= 0.75 * TOTAL_BPS, delay_ms
+
+
+@pytest.mark.parametrize("line_percent", [102, 1000])
+def test_a_download_whose_round_trip_jumps_regains_its_share_beside_a_near_one(backend, line_percent):
+    """Its small window then arrives in one clump, which must not pass for a queue that always stands."""
+    with node(backend, LEVELS | {"far": Level.L2}, line_bps=TOTAL_BPS * line_percent // 100) as (rig, ask):
+        server = add_distant_server(rig, delay_ms=1)
+        ask(60)
+        pause(3)
+        with (
+            meter(rig, Direction.RX) as counting,
+            batch_job(Job(1), [rig.pod("job")], rig.wire),
+            batch_job(Job(1), [rig.pod("far")], server),
+        ):
+            pause(3)
+            rig.wire.run(
+                ["tc", "qdisc", "change", "dev", "wire2", "root", "netem", "delay", "50ms", "limit", "100000"]
+            )
+            assert_rates(counting, {"far": at_least(0.35 * TOTAL_BPS)}, settle_s=6, windows=1, window_s=2)

@@ -134,8 +134,9 @@ def receive_slowly(connection, *, cycles, wait_ms=0, wire_bytes=1500):
     for _ in range(cycles):
         window_bytes = connection.send() << 7
         connection.received += window_bytes - SEGMENT_BYTES
-        pause(0.001 + wait_ms / 1000)
+        pause(0.001)
         connection.receive(wire_bytes=wire_bytes, wait_ns=wait_ms * MS)
+        pause(wait_ms / 1000)
     return window_bytes
 
 
