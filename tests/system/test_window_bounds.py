@@ -9,6 +9,7 @@ from bench.windows import jobs
 from netqos.model.levels import Direction, Level
 from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import document, running
+from netqos.rig.meter import Meter, Source
 from netqos.rig.node import Rig
 from netqos.testing.states import M
 from testbed.namespaces.batch_jobs import Job, batch_job
@@ -16,7 +17,6 @@ from testbed.namespaces.checked_download import checked_download
 from testbed.namespaces.hop_line import add_distant_server, add_line, network_for
 from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
 from testbed.rates import assert_rates, at_least
-from testbed.setups.team_node import meter
 from testbed.waiting import pause
 
 pytestmark = [
@@ -26,6 +26,7 @@ pytestmark = [
 ]
 
 TOTAL_BPS = 100 * M
+FAR_MS = 50
 LEVELS = {"service": Level.L1, "job": Level.L2}
 
 
@@ -108,12 +109,10 @@ def test_a_download_whose_round_trip_jumps_regains_its_share_beside_a_near_one(b
         ask(60)
         pause(3)
         with (
-            meter(rig, Direction.RX) as counting,
+            Meter(rig.wire, {"far": Source(address=server.address, at=rig.pod("far"))}) as counting,
             batch_job(Job(1), [rig.pod("job")], rig.wire),
             batch_job(Job(1), [rig.pod("far")], server),
         ):
             pause(3)
-            rig.wire.run(
-                ["tc", "qdisc", "change", "dev", "wire2", "root", "netem", "delay", "50ms", "limit", "100000"]
-            )
+            rig.wire.run(f"tc qdisc change dev wire2 root netem delay {FAR_MS}ms limit 100000".split())
             assert_rates(counting, {"far": at_least(0.35 * TOTAL_BPS)}, settle_s=6, windows=1, window_s=2)

@@ -129,7 +129,7 @@ def test_a_queue_as_short_as_early_drops_leave_it_ends_a_large_bounds_growth(pro
     assert (programs.read(LOOPBACK).held_cycles > 0) == is_held
 
 
-def receive_slowly(connection, *, cycles, wait_ms=0, wire_bytes=1500):
+def receive_slowly(connection, *, cycles, wait_ms=0, wire_bytes=2000):
     """Receive the last packet of each window, after a wait on the node, and return the last window in bytes."""
     for _ in range(cycles):
         window_bytes = connection.send() << 7
