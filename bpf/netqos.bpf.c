@@ -188,9 +188,12 @@ static __always_inline int shape_without_device(struct __sk_buff *skb, const str
 						__u32 bytes, __u32 domain)
 {
 	struct packet packet = { .slot = apply_rules(skb, headers, slot, RX), .bytes = bytes, .is_ack = headers->is_ack };
+	int verdict;
 
 	packet.header_bytes = headers->network_offset;
-	return shape(skb, &packet, domain, RX, false);
+	verdict = shape(skb, &packet, domain, RX, false);
+	hand_over(skb, packet.bytes, packet.wait);
+	return verdict;
 }
 
 /* All ingress counts as the host's until it is offered to a slot. IPsec's tunnel mode delivers it twice on one device. */

@@ -279,7 +279,6 @@ static __always_inline void to_host(struct __sk_buff *skb, struct segment *segme
 		return;
 	}
 	segment->wire_bytes = bytes_on_wire(skb, segment);
-	segment->wait = 0;
 	from_uplink(skb, segment, true);
 }
 
@@ -327,7 +326,7 @@ SEC("tc") int netqos_host_tx(struct __sk_buff *skb)
 	return TC_ACT_UNSPEC;
 }
 
-/* Ingress of an uplink or a tunnel, which comes before the hook on which the tc backend redirects. */
+/* Ingress of an uplink or a tunnel: after the ebpf backend's program, and before the hook on which the tc backend redirects. */
 SEC("tc") int netqos_host_rx(struct __sk_buff *skb)
 {
 	struct segment *segment;
@@ -335,7 +334,11 @@ SEC("tc") int netqos_host_rx(struct __sk_buff *skb)
 	if (is_foreign(skb, TO_POD))
 		return TC_ACT_UNSPEC;
 	segment = only_entry(&nq_segment);
-	if (segment && parse_on_uplink(skb, segment, TO_POD))
+	if (!segment)
+		return TC_ACT_UNSPEC;
+	segment->wait = 0;
+	take_over(skb, &segment->wire_bytes, &segment->wait);
+	if (parse_on_uplink(skb, segment, TO_POD))
 		to_host(skb, segment);
 	return TC_ACT_UNSPEC;
 }

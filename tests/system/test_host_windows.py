@@ -199,6 +199,25 @@ def test_a_host_network_pod_in_l2_is_a_receiver_of_its_own(backend):
         wait_until(is_covered)
 
 
+@pytest.mark.kernel("virtual-time")
+@on_both
+@on_both_hooks
+def test_a_pulls_window_stays_low_while_headroom_slows_it(backend, hook):
+    """The pull gets less than its level's rate. Only its wait on the node shows that a larger window would not help."""
+    with host_node(backend, hook) as (rig, daemon):
+        daemon.start(timeout_s=120)
+
+        def pull_window():
+            return window_of(rig.node, rig.wire, rig.wire.address, port=PULL)
+
+        def has_headroom():
+            pull_window()
+            return daemon.client.get("/v1/status")["directions"]["rx"]["headroom_bps"] >= 6_000_000
+
+        wait_until(has_headroom)
+        assert max(pull_window() for _ in range(3)) < LOW_BYTES / 2
+
+
 def test_a_critical_service_is_left_alone():
     """The daemon's own cgroup is a critical one."""
     with host_node() as (rig, daemon):

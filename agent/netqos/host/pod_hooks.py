@@ -141,7 +141,7 @@ async def _add_filter(
     (failure,) = await route.write([request])
     if failure is not None:
         raise OSError(failure.code, failure.message)
-    if backends_filter and has_cni_program:
+    if backends_filter and preference != _LATE_PREFERENCE:
         await Clsact(route).move_first(
             ifindex, hook, backends_filter, fd=backends[backends_filter.program_id].fd
         )

@@ -49,7 +49,7 @@ class NodeWindowPrograms(WindowPrograms):
     """The programs on the pods' devices, and those on the uplinks."""
 
     UPLINK_PROGRAMS = (
-        Program("netqos_host_rx", "ingress", adds_clsact=True),
+        Program("netqos_host_rx", "ingress", follows_backend=True, adds_clsact=True),
         Program("netqos_host_tx", "egress", adds_clsact=True),
     )
 
