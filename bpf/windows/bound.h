@@ -103,7 +103,7 @@ static __always_inline void adjust_extra_time(const struct download *download, _
 		download->pod->held_cycles++;
 }
 
-/* Take back a raised window when its pod comes to be without a part, in a level where another namespace has one.
+/* Take back a raised window once another namespace in the level has a part and the pod's own has none.
  *
  * The window has grown to last through a long wait on the node. That wait now ends, and the data would stand in the link's
  * queue instead. The team with the part keeps its windows, which would otherwise grow through that queue when the part ends.

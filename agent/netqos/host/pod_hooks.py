@@ -67,10 +67,14 @@ class Place(NamedTuple):
 
 
 class Position(NamedTuple):
-    """The ids of the foreign programs that run before a program, and whether it wrongly runs before the backend's."""
+    """The ids of the foreign programs that run before a program, and whether it wrongly runs before the backend's.
+
+    With `is_next_to_backend`, the backend's program runs directly before it.
+    """
 
     after_foreign: tuple[int, ...]
     is_before_backend: bool
+    is_next_to_backend: bool
 
 
 @dataclass(slots=True, kw_only=True)
@@ -128,7 +132,8 @@ async def _add_filter(
     if attachment.program.adds_clsact:
         clsact = Clsact(route)
         handle |= tc.MANAGED_CLSACT_FLAG if await clsact.ensure_qdisc(ifindex, hook) else 0
-        preference = earliest_preference(await clsact.filters(ifindex, hook))
+        earliest = earliest_preference(await clsact.filters(ifindex, hook))
+        preference = backends_filter.preference if backends_filter else earliest
     elif attachment.program.follows_backend and not has_cni_program:
         preference = _LATE_PREFERENCE
     else:
@@ -172,6 +177,7 @@ async def _read_position(route: NetlinkSocket, attachment: Attachment) -> Positi
     return Position(
         after_foreign=tuple(earlier for earlier in order[:index] if earlier not in own_ids),
         is_before_backend=not backend_ids.isdisjoint(order[index:]),
+        is_next_to_backend=not backend_ids.isdisjoint(order[:index][-1:]),
     )
 
 

@@ -1,11 +1,17 @@
 """Attaching and detaching, alone and beside other programs."""
 
+import asyncio
+import contextlib
 import os
 import signal
+import time
 
 import pytest
 
+from netqos.host import pod_hooks
+from netqos.host.windows.uplinks import NodeWindowPrograms
 from netqos.model.levels import Direction
+from netqos.model.windows import REST_OF_HOST_UID, Group
 from netqos.rig.networks import MASQUERADED, NETWORKS
 from netqos.rig.node import Rig
 from netqos_ebpf.kernel import errors
@@ -124,6 +130,57 @@ def test_program_that_was_overtaken_moves_to_the_front(rig, datapath, cni, kind)
     datapath.hooks.detach(ifindex(rig.node, rig.uplink), Program.TO_WIRE, rig.node.path)
     deliver(rig.pod("web"), rig.wire)
     assert cni.packets == 40
+
+
+@contextlib.contextmanager
+def host_windows(rig):
+    """Attach the window programs to the uplink. Provide a function that says whether they are still well placed."""
+    uplink = ifindex(rig.node, rig.uplink)
+    with rig.node.entered(), asyncio.Runner() as runner:
+        programs = NodeWindowPrograms(time.monotonic)
+        receivers = programs.set_host({(0, 0): REST_OF_HOST_UID}, {uplink: 14})
+        programs.set_groups(dict.fromkeys(receivers, Group.HOST))
+        runner.run(programs.watch(receivers.keys(), {}))
+
+        def is_well_placed():
+            runner.run(programs.detach_misplaced())
+            return uplink in programs.attached
+
+        try:
+            yield is_well_placed
+        finally:
+            runner.run(programs.unload())
+            programs.close()
+
+
+def test_a_window_program_notices_that_the_backends_has_moved_ahead_without_it(
+    rig, datapath, cni, kind, monkeypatch
+):
+    # The stand-in is open in this process too, and would pass for a program of netqos.
+    open_programs, foreign_id = pod_hooks.open_programs, cni.descriptors["cni_accept"].id
+    monkeypatch.setattr(
+        pod_hooks,
+        "open_programs",
+        lambda: {key: own for key, own in open_programs().items() if key != foreign_id},
+    )
+    attach_all(rig, datapath)
+    cni.attach(rig.node, "cni_accept", (rig.uplink, "ingress"), kind, first=True)
+    with host_windows(rig) as is_well_placed:
+        assert is_well_placed()
+        attach_all(rig, datapath)
+        assert is_well_placed() == (kind != "tcx")  # as a filter, it has already taken the backend's along
+
+
+@pytest.mark.kernel("clsact", "cls-bpf", "u32")
+def test_a_window_filter_follows_the_backends_although_an_earlier_preference_has_become_free(rig, root):
+    tc(rig, "qdisc add dev up0 clsact")
+    tc(rig, "filter add dev up0 ingress prio 1 u32 match u32 0 0 flowid 1:1")
+    with Datapath.open(root, use_tcx=False) as datapath:
+        attach_all(rig, datapath)
+        tc(rig, "filter del dev up0 ingress prio 1")
+        with host_windows(rig):
+            shown = tc(rig, "filter show dev up0 ingress")
+    assert shown.index("netqos_from") < shown.index("netqos_count")
 
 
 @pytest.mark.kernel("clsact", "cls-bpf", "u32")
