@@ -49,7 +49,8 @@ def holds_bpf_objects(daemon):
 
 
 def ctl(node, *arguments):
-    return subprocess.check_output(netqosctl(node.daemon, arguments), text=True)
+    """Return the output as one line, because the length of the node's name decides where it is wrapped."""
+    return " ".join(subprocess.check_output(netqosctl(node.daemon, arguments), text=True).split())
 
 
 def limit(node, direction):
