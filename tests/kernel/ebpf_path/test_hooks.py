@@ -154,7 +154,7 @@ def host_windows(rig):
 
 
 def test_a_window_program_notices_that_the_backends_has_moved_ahead_without_it(
-    rig, datapath, cni, kind, monkeypatch
+    *, rig, datapath, cni, kind, monkeypatch
 ):
     # The stand-in is open in this process too, and would pass for a program of netqos.
     open_programs, foreign_id = pod_hooks.open_programs, cni.descriptors["cni_accept"].id
