@@ -110,9 +110,10 @@ def step(
 
 
 def after_new_part(state: Overload, beside_parts: Set[PodUid]) -> Overload:
-    """End the long queues of the pods that gain from a team's new part, and confirm the symptoms anew.
+    """End the long queues of the pods that gain from a team's new part.
 
-    Their drops may have come from a share that was too small. A long queue would keep headroom for no reason.
+    Their drops may have come from a share that was too small, and a long queue would keep headroom for no reason. The
+    drops must then last for another `CONFIRMATION_S` before any pod gets a new long queue.
     """
     return replace(
         state,

@@ -234,8 +234,8 @@ def _in_full_levels(
                 team_uids = [pod.uid for pod in pods]
                 # Its jobs may have stopped, and its fastest pod is then a service.
                 least_bps = BUSY_SHARE * min(link.parts[team], rates_bps[level]) / len(team_uids)
-                fastest = _busy_among(pod_uses, team_uids)
-                busy_uids |= {uid for uid in fastest if pod_uses[uid].rate_bps >= least_bps}
+                busy_in_team = _busy_among(pod_uses, team_uids)
+                busy_uids |= {uid for uid in busy_in_team if pod_uses[uid].rate_bps >= least_bps}
                 without_part.difference_update(team_uids)
         open_share_bps = share_bps(level, members[level].keys())
         if len(without_part) < len(members[level]):
