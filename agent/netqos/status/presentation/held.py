@@ -214,7 +214,11 @@ def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
         if user.bps >= _MIN_USER * (node.total_bps or 0)
     ]
     users = sorted(users, key=lambda user: -user.bps)[:_MAX_USERS]
-    named = " and ".join(f"{user.name} uses {_rate(user.bps)} in {user.level.name}" for user in users)
+    team = pod.namespace or pod.name
+    named = " and ".join(
+        f"{'the rest of ' if user.name == team else ''}{user.name} uses {_rate(user.bps)} in {user.level.name}"
+        for user in users
+    )
     level_bps = sum(use.rate_bps for use in uses.values() if use.level is pod.level)
     ceiling_bps = node.levels[pod.level].ceiling_bps if node.levels else 0
     headroom_bps = sum(
@@ -222,7 +226,7 @@ def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
     )
     own_bps = view.usage.waits[pod.uid, direction][-1].use.rate_bps
     # The host's traffic in L0 gets no ceiling, so no weight would help against it.
-    other_teams = {user.name for user in users if user.level is pod.level} - {pod.namespace or pod.name}
+    other_teams = {user.name for user in users if user.level is pod.level} - {team}
     has_other_team = bool(other_teams - {HOST} if pod.level is Level.L0 else other_teams)
     if rivals := [
         user.name

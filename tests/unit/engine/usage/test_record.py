@@ -163,7 +163,7 @@ def test_what_shows_a_wait_for_the_level(other, signs, held):
     assert (use.cause, use.held) == (Cause.LEVEL, held)
 
 
-def sentence(*seconds, loop=None, weight=0, level_bps=FULL.level_bps):
+def sentence(*seconds, loop=None, weight=0, level_bps=FULL.level_bps, namespace="team0"):
     """Explain the first pod after these intervals."""
     usage = history.History()
     for start_s, pods in enumerate(seconds):
@@ -179,7 +179,7 @@ def sentence(*seconds, loop=None, weight=0, level_bps=FULL.level_bps):
         usage=usage, composition=replace(view().composition, desired=desired), loop=loop or LoopView()
     )
     return describe(
-        Enforcement(snapshot), replace(PODS[0], uid=first.uid, level=first.level, namespace="team0")
+        Enforcement(snapshot), replace(PODS[0], uid=first.uid, level=first.level, namespace=namespace)
     )
 
 
@@ -196,6 +196,11 @@ def sentence(*seconds, loop=None, weight=0, level_bps=FULL.level_bps):
 def test_explain_names_the_other_users_and_a_step_that_helps(pods, parts):
     text = sentence(pods)
     assert all(part in text for part in parts), text
+
+
+def test_the_rate_of_a_pods_own_namespace_is_said_to_leave_that_pod_out():
+    text = sentence([(L2, 25), (L2, 25), (L2, 50)], namespace="team1")
+    assert "while team2 uses 400 in L2 and the rest of team1 uses 200 in L2" in text
 
 
 def test_a_team_without_a_ceiling_learns_that_weights_decide_its_rate():
