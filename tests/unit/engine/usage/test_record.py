@@ -199,8 +199,8 @@ def test_explain_names_the_other_users_and_a_step_that_helps(pods, parts):
 
 
 def test_the_rate_of_a_pods_own_namespace_is_said_to_leave_that_pod_out():
-    text = sentence([(L2, 25), (L2, 25), (L2, 50)], namespace="team1")
-    assert "while team2 uses 400 in L2 and the rest of team1 uses 200 in L2" in text
+    text = sentence([(L2, 33), (L2, 33), (L2, 34)], namespace="team1")
+    assert "while team2 uses 272 in L2 and the rest of team1 uses 264 in L2" in text
 
 
 def test_a_team_without_a_ceiling_learns_that_weights_decide_its_rate():
