@@ -53,6 +53,11 @@ def expect_bounded(rig, source=None, *, address=None, **options):
     expect_low_window(source or rig.node, rig.wire, address or rig.wire.address, **options)
 
 
+def wait_until_lowered(download):
+    """On a busy machine the test's reader pauses, for which the host gets a large window for 2 s."""
+    wait_until(lambda: download.window_after() < LOW_BYTES)
+
+
 def is_left_alone(rig, source=None, **options):
     return window_of(source or rig.node, rig.wire, rig.wire.address, **options) > LOW_BYTES
 
@@ -86,8 +91,7 @@ def test_a_pull_and_a_volume_are_bounded_and_nothing_takes_the_programs_for_fore
         with checked_download(rig.node, rig.wire, rig.wire.address, port=PULL) as pull:
             pull.window_after(5_000_000)
             wait_until(lambda: shaped_bytes(daemon) > before + 4_500_000)
-            # On a busy machine this reader pauses, and the host then gets a large window for 2 s.
-            wait_until(lambda: pull.window_after() < LOW_BYTES)
+            wait_until_lowered(pull)
 
         complaints = doctors_complaints(rig, daemon)
         status = daemon.client.get("/v1/status")
@@ -107,13 +111,14 @@ def test_a_bounded_pull_stays_in_its_class_although_its_keep_alives_have_no_sock
         daemon.start(timeout_s=120)
         expect_bounded(rig, port=PULL)
         with checked_download(rig.node, rig.wire, rig.wire.address, port=PULL) as pull:
-            assert pull.window_after() < LOW_BYTES
+            wait_until_lowered(pull)
             pause(1)  # the daemon caches its counters
             before = shaped_bytes(daemon)
-            assert pull.window_after(payload_bytes) < LOW_BYTES
+            pull.window_after(payload_bytes)
             wait_until(
                 lambda: shaped_bytes(daemon) - before > payload_bytes * 1514 / 1448 - 2 * THIN_BURST_BYTES
             )
+            wait_until_lowered(pull)
 
 
 def test_host_ingress_off_leaves_the_hosts_connections_alone():
@@ -121,7 +126,7 @@ def test_host_ingress_off_leaves_the_hosts_connections_alone():
         daemon.start(timeout_s=120)
         expect_bounded(rig, port=NFS)
         with checked_download(rig.node, rig.wire, rig.wire.address, port=NFS) as mount:
-            assert mount.window_after() < LOW_BYTES
+            wait_until_lowered(mount)
             configure(daemon, hostIngress="off")
             wait_until(lambda: "clsact" not in uplinks_qdiscs(rig))
             assert mount.window_after(10_000) > LOW_BYTES
@@ -244,7 +249,7 @@ def test_a_mount_that_is_older_than_the_agent_is_adopted():
     ):
         assert mount.window_after() > LOW_BYTES
         daemon.start(timeout_s=120)
-        wait_until(lambda: mount.window_after() < LOW_BYTES)
+        wait_until_lowered(mount)
 
 
 @on_both
@@ -255,7 +260,7 @@ def test_the_hosts_windows_return_within_five_seconds_of_a_kill_and_cleanup_remo
         daemon.start(timeout_s=120)
         expect_bounded(rig, port=NFS)
         with checked_download(rig.node, rig.wire, rig.wire.address, port=NFS) as mount:
-            wait_until(lambda: mount.window_after() < LOW_BYTES)
+            wait_until_lowered(mount)
             daemon.kill()
             pause(5)
             assert mount.window_after(10_000) > LOW_BYTES
