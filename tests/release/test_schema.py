@@ -195,6 +195,7 @@ def test_every_level_key_may_be_in_upper_case():
 
 
 @pytest.mark.extended
+@pytest.mark.timeout(600)
 def test_helm_and_the_agent_reject_the_same_values_of_every_key(upstream_programs, tmp_path):
     configs = [yaml.safe_load((ROOT / "systemd" / "netqos.yaml").read_text(encoding="utf-8")) or {}]
     values = [*VALUES, *documented_spellings("bandwidth"), *SIBLINGS.values(), [SIBLINGS["parts"]]]
