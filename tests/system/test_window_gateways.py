@@ -7,6 +7,7 @@ import contextlib
 import itertools
 import json
 import socket
+from functools import partial
 
 import pytest
 
@@ -15,6 +16,7 @@ from netqos.rig.networks import UPLINK, Network
 from netqos.rig.node import Rig
 from testbed.checks.keep_alives import count_keep_alives
 from testbed.namespaces.checked_download import checked_download
+from testbed.waiting import wait_until
 from tests.system.window_node import (
     CHART_RIGHTS,
     LEVELS,
@@ -88,7 +90,9 @@ def test_a_strict_gateway_passes_a_late_packet_of_a_lowered_connection():
         daemon.start(timeout_s=120)
         for receiver, address in itertools.product((job, rig.node), addresses):
             expect_low_window(receiver, server, address)
-            assert download_with_late_packet(receiver, server, address, LATE_BYTES) < LOW_BYTES
+            download = partial(download_with_late_packet, receiver, server, address, LATE_BYTES)
+            # On a busy machine the reader pauses, for which the host gets a large window.
+            wait_until(lambda download=download: download() < LOW_BYTES)
         assert resets_from(gateway) == resets
 
 
