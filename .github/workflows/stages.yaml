@@ -9,7 +9,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [control-planes, upgrades, rates, images, real-nodes, virtual-time, debian-kernel, verifiers, arm64, lowest-versions]
+        stage: [nic-counters, default-qdiscs, fast-nodes, control-planes, upgrades, rates, images, real-nodes,
+          virtual-time, debian-kernel, verifiers, arm64, lowest-versions]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     steps:

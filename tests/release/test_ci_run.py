@@ -8,7 +8,7 @@ import pytest
 
 from testbed.environment import ROOT
 
-LAST_STAGES = ["control-planes", "upgrades"]
+LAST_STAGES = ["nic-counters", "default-qdiscs", "fast-nodes", "control-planes", "upgrades"]
 
 
 def run_ci(folder, *, used_minutes=0, failing="nothing"):
@@ -20,7 +20,7 @@ def run_ci(folder, *, used_minutes=0, failing="nothing"):
 
 
 @pytest.mark.parametrize(
-    ("used_minutes", "left_out"), [(45, []), (60, ["control-planes"]), (80, LAST_STAGES)]
+    ("used_minutes", "left_out"), [(45, []), (60, ["control-planes"]), (85, LAST_STAGES)]
 )
 def test_a_stage_that_cannot_finish_in_time_is_named_and_not_started(tmp_path, used_minutes, left_out):
     result = run_ci(tmp_path, used_minutes=used_minutes)
