@@ -4,7 +4,6 @@ Only the conntrack of a kernel before Linux 6.1 resets any, so tests/vm runs thi
 """
 
 import contextlib
-import itertools
 import json
 import socket
 from functools import partial
@@ -88,9 +87,12 @@ def test_a_strict_gateway_passes_a_late_packet_of_a_lowered_connection():
 
         daemon.configure(daemon.settings | {"node": daemon.settings["node"] | {"hostIngress": "auto"}})
         daemon.start(timeout_s=120)
-        for receiver, address in itertools.product((job, rig.node), addresses):
-            expect_low_window(receiver, server, address)
-            download = partial(download_with_late_packet, receiver, server, address, LATE_BYTES)
+        for address in addresses:
+            expect_low_window(job, server, address)
+            assert download_with_late_packet(job, server, address, LATE_BYTES) < LOW_BYTES
+        for address in addresses:
+            expect_low_window(rig.node, server, address)
+            download = partial(download_with_late_packet, rig.node, server, address, LATE_BYTES)
             # On a busy machine the reader pauses, for which the host gets a large window.
             wait_until(lambda download=download: download() < LOW_BYTES)
         assert resets_from(gateway) == resets
