@@ -15,6 +15,7 @@ from tests.system.window_node import (
     lowered_download,
     on_both,
     on_both_hooks,
+    wait_until_lowered,
     windows_of,
 )
 
@@ -36,7 +37,7 @@ def test_a_download_survives_an_upgrade_and_a_rollback(backend, hook, tmp_path):
             assert download.window_after() > LOW_BYTES
             assert daemon.stop() == 0
             daemon.start(timeout_s=120)
-            wait_until(lambda: download.window_after() < LOW_BYTES)
+            wait_until_lowered(download)
             daemon.kill()
             daemon.start(env=released, timeout_s=120)
             wait_until_applied(daemon)

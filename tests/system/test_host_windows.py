@@ -22,6 +22,7 @@ from tests.system.window_node import (
     expect_low_window,
     on_both,
     on_both_hooks,
+    wait_until_lowered,
     window_of,
 )
 
@@ -51,11 +52,6 @@ def host_node(backend="tc", hook="tcx", *, network=None, **options):
 
 def expect_bounded(rig, source=None, *, address=None, **options):
     expect_low_window(source or rig.node, rig.wire, address or rig.wire.address, **options)
-
-
-def wait_until_lowered(download):
-    """On a busy machine the test's reader pauses, for which the host gets a large window for 2 s."""
-    wait_until(lambda: download.window_after() < LOW_BYTES)
 
 
 def is_left_alone(rig, source=None, **options):

@@ -33,6 +33,7 @@ from tests.system.window_node import (
     on_both_hooks,
     require_signatures,
     sign,
+    wait_until_lowered,
     window_of,
     windows_of,
 )
@@ -153,7 +154,7 @@ def test_windows_are_lowered_only_while_a_service_is_active():
         wait_until(lambda: download.window_after() > 5 * LOW_BYTES)
         with thin_flow(rig.pod("service"), rig.wire, rig.wire.address, HEARTBEAT) as ask:
             ask(120)
-            wait_until(lambda: download.window_after() < LOW_BYTES)
+            wait_until_lowered(download)
 
 
 @on_both_hooks

@@ -20,6 +20,7 @@ from tests.system.window_node import (
     on_both,
     require_signatures,
     sign,
+    wait_until_lowered,
     windows_of,
 )
 
@@ -63,7 +64,7 @@ def test_the_download_of_a_pod_that_moves_to_l2_is_adopted(rig):
         with checked_download(rig.pod("job"), rig.wire, rig.wire.address) as download:
             assert download.window_after() > LOW_BYTES
             daemon.configure(daemon.settings)
-            wait_until(lambda: download.window_after() < LOW_BYTES)
+            wait_until_lowered(download)
 
 
 def test_an_adopted_connection_has_the_scale_and_segment_size_that_its_ends_agreed_on(rig):

@@ -17,6 +17,7 @@ from tests.system.window_node import (
     lowered_download,
     node,
     on_both,
+    wait_until_lowered,
     windows_of,
 )
 
@@ -67,7 +68,7 @@ def test_the_lasting_connection_of_a_heavy_pod_above_l2_is_adopted(backend, leve
     ):
         pause(2)
         assert not has_programs(rig, "job")
-        wait_until(lambda: download.window_after() < LOW_BYTES)
+        wait_until_lowered(download)
         assert not has_programs(rig, "service")
         wait_until(lambda: download.window_after() and (windows_of(daemon) or {}).get("bounded_share"))
         assert windows_of(daemon, "service") is None

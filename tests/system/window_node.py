@@ -68,6 +68,11 @@ def expect_low_window(pod, peer, address, **options):
     wait_until(lambda: window_of(pod, peer, address, **options) < LOW_BYTES)
 
 
+def wait_until_lowered(download):
+    """Outside L2, one sample is not enough: a reader that pauses on a busy machine gets a large window for 2 s."""
+    wait_until(lambda: download.window_after() < LOW_BYTES)
+
+
 @contextlib.contextmanager
 def lowered_download(rig):
     """Provide a connection with a low window. The programs may not yet have been there for the first ones."""
