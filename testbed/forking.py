@@ -19,40 +19,53 @@ import runpy
 import signal
 import subprocess
 import sys
-from collections.abc import Sequence
+import tempfile
+from collections.abc import Mapping, Sequence
 from multiprocessing import forkserver
 from multiprocessing.connection import Connection
 from pathlib import Path
+from typing import NamedTuple
 
 from netqos.rig.node import cgroup_tree
 
-_READ_AT_START = (b"PYTHON", b"LD_")
+_READ_AT_START = (b"PYTHON", b"LD_", b"LC_", b"LANG")
 """Only a real start obeys the variables with these prefixes."""
 _FIRST_VARIABLES = frozenset(os.environb.items())
+_SELF = Path("/proc/self")
 _NAMESPACES = ("cgroup", "uts", "net", "mnt")
-_COMPARED = ("Uid", "Gid", "CapPrm", "CapEff", "CapBnd", "NoNewPrivs", "Seccomp", "Cpus_allowed")
+_NOT_COPIED = ("Uid", "Gid", "NoNewPrivs", "Seccomp", "Cpus_allowed")
+"""A template that differs in these fields of /proc/PID/status needs a real start."""
+_CAPABILITIES = ("CapPrm", "CapEff", "CapBnd")
 _PR_SET_PDEATHSIG, _PR_CAPBSET_DROP = 1, 24  # include/uapi/linux/prctl.h
 _CAPABILITY_VERSION_3 = 0x20080522  # include/uapi/linux/capability.h
 
 _context = multiprocessing.get_context("forkserver")
 _context.set_forkserver_preload(["testbed.fork_server"])
 _libc = ctypes.CDLL(None, use_errno=True)
+_real_run = subprocess.run
+
+
+class Output(NamedTuple):
+    """The files to which a forked program appends. They may be the same."""
+
+    stdout: Path
+    stderr: Path
 
 
 class Forked:
     """A forked program, with the methods of `subprocess.Popen` that tests use."""
 
-    def __init__(self, template_pid: int, arguments: Sequence[str], log: Path) -> None:
+    def __init__(self, template_pid: int, arguments: Sequence[str], output: Output) -> None:
         """Run `python ARGUMENTS`, and return once it has the template's state."""
         reader, writer = _context.Pipe(duplex=False)
-        self._process = _context.Process(target=_run, args=(template_pid, arguments, log, writer))
+        self._process = _context.Process(target=_run_program, args=(template_pid, arguments, output, writer))
         with reader:
             with writer:
                 self._process.start()
             try:
                 reader.recv()
             except EOFError:
-                raise ChildProcessError(log.read_text(encoding="utf-8", errors="replace")) from None
+                raise ChildProcessError(output.stderr.read_text(encoding="utf-8", errors="replace")) from None
         self.pid = self._process.pid
 
     @property
@@ -76,10 +89,10 @@ class Forked:
         self._process.kill()
 
 
-def fork(command: Sequence[str], log: Path, environment: dict[str, str]) -> Forked | None:
-    """Start `[*wrappers, python, "-m", module, ...]` or the same with `-c`, and append its output to `log`.
+def fork(command: Sequence[str], output: Output, environment: Mapping[str, str]) -> Forked | None:
+    """Start `[*wrappers, python, "-m", module, ...]` or the same with `-c`.
 
-    Return None if the command has another form, or needs a real start for its variables.
+    Return None if the command has another form, or needs a real start.
     """
     if sys.executable not in command:
         return None
@@ -89,11 +102,47 @@ def fork(command: Sequence[str], log: Path, environment: dict[str, str]) -> Fork
     with subprocess.Popen([*wrappers, *stopping_shell], stdout=subprocess.PIPE, env=environment) as template:
         try:
             is_ready = bool(template.stdout.readline())
-            if not is_ready or _needs_real_start(_variables(template.pid)):
+            if not is_ready or _needs_real_start(template.pid):
                 return None
-            return Forked(template.pid, arguments, log)
+            return Forked(template.pid, arguments, output)
         finally:
             template.kill()
+
+
+def run(
+    command: Sequence[str],
+    *,
+    check: bool = False,
+    env: Mapping[str, str] | None = None,
+    timeout: float | None = None,
+    **options: object,
+) -> subprocess.CompletedProcess[str]:
+    """Stand in for `subprocess.run`. Fork a program of netqos if it gets no input and its text is captured."""
+    done = None
+    given = {name for name, value in options.items() if value}
+    if given == {"capture_output", "text"} and f"{sys.executable} -m netqos." in " ".join(map(str, command)):
+        done = _run_forked(command, os.environ if env is None else env, timeout)
+    if done is None:
+        return _real_run(command, check=check, env=env, timeout=timeout, **options)
+    if check:
+        done.check_returncode()
+    return done
+
+
+def _run_forked(
+    command: Sequence[str], environment: Mapping[str, str], timeout_s: float | None
+) -> subprocess.CompletedProcess[str] | None:
+    with tempfile.TemporaryDirectory() as folder:
+        output = Output(Path(folder, "stdout"), Path(folder, "stderr"))
+        process = fork(command, output, environment)
+        if process is None:
+            return None
+        try:
+            code = process.wait(timeout_s)
+        finally:
+            process.kill()
+        stdout, stderr = (path.read_text(encoding="utf-8") for path in output)
+    return subprocess.CompletedProcess(command, code, stdout, stderr)
 
 
 def _variables(pid: int) -> dict[bytes, bytes]:
@@ -101,53 +150,69 @@ def _variables(pid: int) -> dict[bytes, bytes]:
     return dict(entry.split(b"=", 1) for entry in entries if entry)
 
 
-def _needs_real_start(variables: dict[bytes, bytes]) -> bool:
-    return any(name.startswith(_READ_AT_START) for name, _value in variables.items() - _FIRST_VARIABLES)
+def _needs_real_start(pid: int) -> bool:
+    template = Path(f"/proc/{pid}")
+    changed_variables = _variables(pid).items() - _FIRST_VARIABLES
+    return (
+        any(name.startswith(_READ_AT_START) for name, _value in changed_variables)
+        or _status(template, _NOT_COPIED) != _status(_SELF, _NOT_COPIED)
+        or not (template / "ns/user").samefile(_SELF / "ns/user")
+    )
 
 
-def _run(template_pid: int, arguments: Sequence[str], log: Path, ready: Connection) -> None:
-    with log.open("ab") as output:
-        os.dup2(output.fileno(), sys.stdout.fileno())
-        os.dup2(output.fileno(), sys.stderr.fileno())
+def _run_program(template_pid: int, arguments: Sequence[str], output: Output, ready: Connection) -> None:
+    for path, stream in zip(output, (sys.stdout, sys.stderr), strict=True):
+        with path.open("ab") as file:
+            os.dup2(file.fileno(), stream.fileno())
     os.setsid()
     _copy_state(template_pid)
-    # The server ends once no process holds this pipe, and its end kills the programs of a killed test run.
-    os.close(forkserver._forkserver._forkserver_alive_fd)
+    _share_server()
     _check(_libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL))
     with ready:
         ready.send(None)
     option, program, *rest = arguments
     sys.argv = [program, *rest]
     if option == "-m":
+        sys.modules.pop(program, None)  # runpy warns of a module that is already imported
         runpy.run_module(program, run_name="__main__")
     else:
         exec(program, {"__name__": "__main__"})
 
 
+def _share_server() -> None:
+    """Let this program fork from the same server, as the controller does for `netqosd --check-config`."""
+    server = forkserver._forkserver
+    server.ensure_running = lambda: None
+    subprocess.run = run
+    # The server ends once no process holds this pipe, and its end kills the programs of a killed test run.
+    with Path(os.devnull).open("rb") as nothing:
+        os.dup2(nothing.fileno(), server._forkserver_alive_fd)
+
+
 def _copy_state(pid: int) -> None:
     """Take over a process's variables, limits, cgroup, namespaces, folder and capabilities."""
     template = Path(f"/proc/{pid}")
-    expected = _status(template)
+    capabilities = _status(template, _CAPABILITIES)
     folder = (template / "cwd").readlink()
     os.environb.clear()
     os.environb.update(_variables(pid))
     for limit in (resource.RLIMIT_NOFILE, resource.RLIMIT_MEMLOCK, resource.RLIMIT_RTPRIO):
         resource.setrlimit(limit, resource.prlimit(pid, limit))
-    if (cgroup := _cgroup(template)) != _cgroup(Path("/proc/self")):
+    if (cgroup := _cgroup(template)) != _cgroup(_SELF):
         (cgroup_tree() / cgroup / "cgroup.procs").write_text(str(os.getpid()), encoding="ascii")
     for name in _NAMESPACES:
-        if not (template / "ns" / name).samefile(f"/proc/self/ns/{name}"):
+        if not (template / "ns" / name).samefile(_SELF / "ns" / name):
             with (template / "ns" / name).open("rb") as namespace:
                 _check(_libc.setns(namespace.fileno(), 0))
     os.chdir(folder)
-    _limit_capabilities(expected)
-    copied = _status(Path("/proc/self"))
-    assert copied == expected, f"cannot copy {expected}, got {copied}; mark the test `real_start`"
+    _limit_capabilities(capabilities)
+    copied = _status(_SELF, _CAPABILITIES)
+    assert copied == capabilities, f"cannot copy {capabilities}, got {copied}; mark the test `real_start`"
 
 
-def _status(process: Path) -> dict[str, str]:
+def _status(process: Path, names: Sequence[str]) -> dict[str, str]:
     fields = (line.split(":", 1) for line in (process / "status").read_text(encoding="utf-8").splitlines())
-    return {name: value.strip() for name, value in fields if name in _COMPARED}
+    return {name: value.strip() for name, value in fields if name in names}
 
 
 def _cgroup(process: Path) -> str:
@@ -156,7 +221,7 @@ def _cgroup(process: Path) -> str:
 
 
 def _limit_capabilities(status: dict[str, str]) -> None:
-    dropped = int(_status(Path("/proc/self"))["CapBnd"], 16) & ~int(status["CapBnd"], 16)
+    dropped = int(_status(_SELF, _CAPABILITIES)["CapBnd"], 16) & ~int(status["CapBnd"], 16)
     for capability in range(dropped.bit_length()):
         if dropped >> capability & 1:
             _check(_libc.prctl(_PR_CAPBSET_DROP, ctypes.c_ulong(capability)))
