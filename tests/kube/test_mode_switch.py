@@ -13,6 +13,7 @@ from netqos.rig.bpffs import backend_sections
 from netqos.rig.daemon import netqosctl
 from netqos.rig.traffic import Traffic
 from testbed.apiserver.kube import NODES
+from testbed.faults.replies import status
 from testbed.waiting import wait_until
 from tests.kube.kubenode import fresh
 
@@ -111,6 +112,25 @@ def test_observe_then_enforce_then_back_out_under_traffic(node, kube, backend):
         assert limit(node, "egress")["bps"] == 3 * M
         flow.check()
         node.daemon.stop()
+
+
+def test_traffic_before_the_first_list_of_pods_is_not_blamed_on_the_host(node, kube):
+    def link():
+        return (node.status()["observation"] or {"links": {"rx": {"full_s": 0}}})["links"]["rx"]
+
+    kube.create_pod("web", ips=[node.rig.pod("web").address])
+    small = {"name": kube.node, "bandwidth": {"tx": "200M", "rx": "10M"}, "mode": "observe"}
+    node.daemon.configure({**node.document, "node": small})
+    node.proxy.answer(status(503), path="/pods")
+    with Traffic(node.rig) as traffic:
+        traffic.download("web").start(rate_bps=12 * M)
+        node.daemon.start()
+        wait_until(lambda: link()["full_s"])
+        assert not any(link()["shares"].values())
+        assert "the traffic in that time" not in ctl(node, "status")
+        node.proxy.clear()
+        wait_until(lambda: any(link()["shares"].values()))
+        assert link()["shares"]["L2"] > 0.9
 
 
 def test_a_new_agent_changes_nothing_until_it_has_read_its_node(node):

@@ -112,7 +112,7 @@ def _full_link(link: Json, direction: Json, observed_s: float) -> str:
     percent = _percent(link["full_s"] / known_s)
     period = "the time" if known_s == observed_s else "the time with a total"
     full = f"full for {span(link['full_s'])} ({percent} of {period})"
-    return f"{full}; the traffic in that time was {shares}" if link["has_levels"] else full
+    return f"{full}; the traffic in that time was {shares}" if any(link["shares"].values()) else full
 
 
 def _bursts(link: Json) -> str:

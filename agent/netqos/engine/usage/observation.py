@@ -1,7 +1,8 @@
 """Work out from device counters what enforcement would change: who exceeds a limit, and who fills the link.
 
 A pod's device also counts traffic within the node, so the levels' rates are scaled down to what the uplinks carried.
-Uplink traffic that no pod's device explains is the host's.
+Uplink traffic that no pod's device explains is the host's. Until the list of pods has arrived, that would be all of
+it, so nobody is blamed for a full link in that time.
 """
 
 from __future__ import annotations
@@ -128,8 +129,8 @@ def load(
 
 
 def user_bytes(desired: DesiredState, direction: Direction, moved: Moved) -> dict[User, int]:
-    """Divide the uplinks' bytes among the pods and the host. The result is empty if the pods are not measured."""
-    if moved.pods is None:
+    """Divide the uplinks' bytes among the pods and the host. The result is empty if the pods are not all known."""
+    if moved.pods is None or not desired.complete:
         return {}
     link_bytes = sum(moved.uplinks.values())
     by_pod = {User(namespace_of(pod), pod.level, pod.uid): count for pod, count in _pod_bytes(desired, moved)}
@@ -190,7 +191,7 @@ def _link_use(
         sent_bytes=_add(use.sent_bytes, level_bytes),
         total_known_s=use.total_known_s + elapsed_s if has_total else use.total_known_s,
         full_s=use.full_s + elapsed_s if is_full else use.full_s,
-        full_bytes=_add(use.full_bytes, level_bytes) if is_full else use.full_bytes,
+        full_bytes=_add(use.full_bytes, level_bytes) if is_full and desired.complete else use.full_bytes,
         idle_s=0 if could_hold_a_burst else use.idle_s + elapsed_s,
     )
 
