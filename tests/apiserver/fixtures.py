@@ -26,9 +26,10 @@ MakeProxy = Callable[..., FaultProxy]
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Give each Go program one thread while workers share the cores, since spare threads spin looking for work."""
+    """Save CPU time in Go programs while workers share the cores."""
     if hasattr(config, "workerinput"):
-        os.environ.setdefault("GOMAXPROCS", "1")
+        os.environ.setdefault("GOMAXPROCS", "1")  # spare threads spin looking for work
+        os.environ.setdefault("GOGC", "300")  # a third as many garbage collections
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

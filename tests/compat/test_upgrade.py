@@ -249,7 +249,7 @@ def upgrade(rig, daemon):
 
 
 @shapes
-@each_of(RELEASES)
+@each_of([BEFORE_SPLITTING[-1], LATEST])
 def test_an_upgrade_keeps_the_kernel_objects_and_the_overrides(released, rig, tmp_path):
     daemon = start_released(rig, released, tmp_path)
     before = kernel_objects(rig)

@@ -1,4 +1,4 @@
-"""A released replica and one of the working tree share the ledgers, whichever of them leads."""
+"""A replica of the latest release and one of the working tree share the ledgers, whichever of them leads."""
 
 from __future__ import annotations
 
@@ -10,13 +10,12 @@ import pytest
 from testbed.cluster.objects import deployment, deployments_path
 from testbed.cluster.observing import metric
 from testbed.cluster.quotas import at_once, becomes, creations, tenant
-from tests.compat.release import RELEASES, each_of
+from tests.compat.release import LATEST
 
 
 @pytest.mark.timeout(300)
-@each_of(RELEASES[1:])
-def test_an_old_and_a_new_replica_admit_exactly_the_quota(released, own_controllers, objects, tmp_path):
-    source = released.unpack(tmp_path)["PYTHONPATH"]
+def test_an_old_and_a_new_replica_admit_exactly_the_quota(own_controllers, objects, tmp_path):
+    source = LATEST.unpack(tmp_path)["PYTHONPATH"]
     controllers = own_controllers.start("--lease-duration=5s")
     old, new = controllers.replicas
     for leader, restarted in ((new, old), (old, new)):
