@@ -84,32 +84,9 @@ def assert_rates(
             series = _record(source, windows, window_s, during)
         if judge(series, witness.stalls, expected, window_s=window_s):
             return
-    skip_for(witness.stalls)
-
-
-def assert_unless_stalled(check: Callable[[], object]) -> None:
-    """Run a check of a loss or a duration. If it fails while the machine stalls, repeat it once and then skip."""
-    __tracebackhide__ = True
-    for _ in range(2):
-        witness = StallWitness()
-        try:
-            with witness:
-                check()
-        except AssertionError:
-            if not witness.stalls:
-                raise
-        else:
-            return
-    skip_for(witness.stalls)
-
-
-def skip_for(stalls: Sequence[Stall]) -> None:
-    """Skip the test, because stalls spoiled its measurement and the repeat."""
-    assert stalls, "the measurement is too short, although the machine did not stall"
-    longest_ms = max(stall.seconds for stall in stalls) * 1000
-    pytest.skip(
-        f"{STALLED} in both measurements: {len(stalls)} times in the second, for up to {longest_ms:.0f} ms"
-    )
+    assert witness.stalls, "the measurement is too short, although the machine did not stall"
+    longest_ms = max(stall.seconds for stall in witness.stalls) * 1000
+    pytest.skip(f"{STALLED} in both measurements, for up to {longest_ms:.0f} ms in the second")
 
 
 def judge(

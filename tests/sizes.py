@@ -13,7 +13,7 @@ import pytest
 from hypothesis import is_hypothesis_test
 
 from testbed.environment import ROOT
-from tests.compat.release import LATEST
+from tests.compat.release import LATEST, Release
 
 MAIN_PATHS = {
     "guarantees": "tests/system/test_networks.py::test_three_greedy_levels_get_their_guarantees[routed-",
@@ -44,20 +44,27 @@ def suite_of(path: Path) -> str:
     return path.relative_to(ROOT / "tests").parts[0] if path.is_relative_to(ROOT / "tests") else ""
 
 
+def _release_of(item: pytest.Function) -> Release:
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    return parameters.get("released", LATEST)
+
+
 def _runs_by_default(item: pytest.Function) -> bool:
     """Check whether a test with namespaces or servers belongs to `./dev test`, which must not grow with a release."""
-    parameters = item.callspec.params if hasattr(item, "callspec") else {}
-    if parameters.get("released", LATEST) != LATEST:
-        return False
-    return item.nodeid.startswith((*MAIN_PATHS.values(), *_CONTRACTS))
+    return _release_of(item) == LATEST and item.nodeid.startswith((*MAIN_PATHS.values(), *_CONTRACTS))
 
 
 def _suits_virtual_time(item: pytest.Function) -> bool:
-    """Check whether a test belongs to the stage `virtual-time`, in which an API server would hang."""
+    """Check whether a test runs in virtual time: an extended one that measures, or one that needs that kernel.
+
+    An API server would hang there.
+    """
+    markers = {marker.name for marker in item.iter_markers()}
     features = {feature for marker in item.iter_markers("kernel") for feature in marker.args}
-    if "apiserver_programs" in getattr(item, "fixturenames", ()) or item.get_closest_marker("needs_qemu"):
+    if "apiserver_programs" in item.fixturenames or "real_clock" in markers:
         return False
-    return not features.isdisjoint({"fq", "fq_codel", "virtual-time"})
+    measures = {"kernel", "serial", "extended"} <= markers
+    return measures or not features.isdisjoint({"fq", "fq_codel", "virtual-time"})
 
 
 @pytest.hookimpl(wrapper=True)
@@ -74,16 +81,17 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> Generator[Non
         )
         if (is_real or suite in _PROGRAM_FOLDERS) and not is_hypothesis_test(item.obj):
             item.add_marker("real_processes")
-        if _suits_virtual_time(item):
-            item.add_marker("virtual_time")
         if not is_real:
             continue
         if _runs_by_default(item):
             group = "main-paths"
         else:
             item.add_marker("extended")
-            file = f"{item.path.parent.name}-{item.path.stem}"
+            release = _release_of(item).commit  # so that the long tests of several releases run side by side
+            file = f"{item.path.parent.name}-{item.path.stem}-{release}"
             group = next((fixture for fixture in _GROUP_FIXTURES if fixture in fixtures), file)
+        if _suits_virtual_time(item):
+            item.add_marker("virtual_time")
         # The tests of a group run on one worker, and so share their servers and their module's fixtures.
         if not item.get_closest_marker("xdist_group"):
             item.add_marker(pytest.mark.xdist_group(group))

@@ -24,6 +24,7 @@ UNLIMITED = ("host", "critical", "online")
 
 
 @pytest.mark.parametrize("datapath", datapaths("tc", "ebpf-police"))
+@pytest.mark.real_clock
 def test_the_hosts_connections_survive_and_come_under_their_limit(datapath, tmp_path, require_kernel):
     if datapath != "tc":
         require_kernel(LATEST.ebpf_feature)

@@ -267,6 +267,7 @@ def test_an_upgrade_keeps_the_kernel_objects_and_the_overrides(released, rig, tm
 @shapes
 @pytest.mark.serial
 @pytest.mark.extended
+@pytest.mark.real_clock
 def test_an_upgrade_under_traffic_breaks_no_connection_and_loses_no_packet(rig, tmp_path):
     daemon = start_released(rig, LATEST, tmp_path)
     with Traffic(rig) as traffic:

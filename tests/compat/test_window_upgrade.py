@@ -16,7 +16,7 @@ from tests.system.window_node import (
     windows_of,
 )
 
-pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf"), pytest.mark.needs_qemu]
+pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf"), pytest.mark.real_clock]
 
 
 @pytest.mark.parametrize(

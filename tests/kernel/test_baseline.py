@@ -61,9 +61,7 @@ def test_egress_falls_to_the_baseline_in_one_step_and_recovers():
         assert_rates(meter, {tuple(PODS): at_least(0.9 * TOTAL)}, within_s=10)
 
 
-@pytest.mark.parametrize(
-    "backend", ["tc", pytest.param("ebpf", marks=[pytest.mark.kernel("bpf", "fq"), pytest.mark.emulable])]
-)
+@pytest.mark.parametrize("backend", ["tc", pytest.param("ebpf", marks=[pytest.mark.kernel("bpf", "fq")])])
 def test_ingress_falls_to_the_baseline(backend):
     with burstable(backend) as (rig, daemon), competing(rig, RX) as meter:
         assert_fall_is_followed(rig, daemon, meter, RX)

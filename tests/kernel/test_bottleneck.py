@@ -20,7 +20,7 @@ from netqos.rig.meter import Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos.testing.states import M
-from testbed.rates import assert_rates, assert_unless_stalled, at_least
+from testbed.rates import assert_rates, at_least
 from testbed.setups.bottleneck import (
     GUARANTEES,
     NETWORK,
@@ -102,8 +102,7 @@ def test_auto_lowers_the_total_keeps_it_across_a_restart_and_raises_it_again() -
         assert total_bps(daemon, direction) == limit_bps  # restored from the checkpoint by the first pass
         assert rig.hop is not None
         devices.clear_bottleneck(rig.hop, direction)
-        # Repeated stalls in an upward probe look like a slower path, and the next probe comes a minute later.
-        assert_unless_stalled(lambda: wait_for_restored_total(daemon, direction))
+        wait_for_restored_total(daemon, direction)
         assert "total-lowered" not in findings(daemon)
 
 

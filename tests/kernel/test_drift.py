@@ -176,6 +176,7 @@ def test_the_daemon_repairs_each_kind_of_drift_within_a_second() -> None:
 
 
 @pytest.mark.serial
+@pytest.mark.real_clock
 def test_drift_is_repaired_while_the_uplink_flaps() -> None:
     with Rig(pods=("web",)) as rig:
         daemon = Daemon(rig, document(rig, {"web": Level.L0}))

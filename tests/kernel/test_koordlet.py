@@ -51,7 +51,6 @@ def enforcers(daemon: Daemon) -> tuple[list[str], list[str]]:
 
 
 @pytest.mark.serial
-@pytest.mark.emulable
 @pytest.mark.parametrize("program", ["iptables-nft", LEGACY])
 def test_classify_rules_raise_an_error_until_they_are_deleted(rig: Rig, daemon: Daemon, program: str) -> None:
     daemon.start()

@@ -407,6 +407,7 @@ def _open_files():
 
 
 @pytest.mark.serial
+@pytest.mark.real_clock
 async def test_ten_thousand_polls_leak_nothing(make_node):
     node = make_node(PAIR + "route add default via 198.18.0.1")
 

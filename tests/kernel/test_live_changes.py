@@ -67,6 +67,7 @@ def change_and_revert(rig, daemon, setting, *, under_traffic):
         assert any(is_applied(tree, before) for tree in (trees[changed[-1] :] if is_adjusted else trees[-1:]))
 
 
+@pytest.mark.real_clock
 def test_no_change_takes_a_level_below_both_of_its_guarantees() -> None:
     """Each change is planned over the values that the control loop wrote after the previous one."""
     with Rig(pods=tuple(PODS)) as rig, shaped(rig) as daemon:
@@ -75,6 +76,7 @@ def test_no_change_takes_a_level_below_both_of_its_guarantees() -> None:
 
 
 @pytest.mark.parametrize("name", ["total", "guarantees", "ceiling of L1"])
+@pytest.mark.real_clock
 def test_a_change_and_its_reversal_are_safe_at_every_moment(node, name: str) -> None:
     rig, daemon = node
     levels, setting = CHANGES[name]

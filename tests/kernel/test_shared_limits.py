@@ -17,12 +17,12 @@ from netqos.runtime.backends.registry import build_backends
 from netqos.settings.loader import parse_documents
 from testbed.bpf.node import ifindex
 from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
-from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
+from testbed.rates import GSO_BYTES, about, assert_rates, at_least
 from testbed.waiting import pause
 from tests.system.edgenode import M, datapaths
 from tests.unit.engine.given import composed, pod
 
-pytestmark = [pytest.mark.kernel("veth", "tbf"), pytest.mark.serial, pytest.mark.emulable]
+pytestmark = [pytest.mark.kernel("veth", "tbf"), pytest.mark.serial]
 
 LIMIT_BPS = 10 * M
 CROWD = [f"ci{number}" for number in range(50)]
@@ -176,13 +176,9 @@ def test_a_light_pod_does_not_wait_behind_a_greedy_one(node, is_download):
     """The greedy pod's own packets wait 20 ms with tc, and 100 ms with ebpf."""
     node.apply()
     light = node.rig.pod("ci1")
-
-    def check():
+    with node.sending(["ci0"], is_download=is_download, streams=8):
         with thin_flow(node.rig.wire, light, light.address, HEARTBEAT) as ask:
             assert ask(3).result().percentile_s(90) < 0.005
-
-    with node.sending(["ci0"], is_download=is_download, streams=8):
-        assert_unless_stalled(check)
 
 
 def test_a_flood_leaves_the_other_pod_its_share(node):
@@ -213,7 +209,7 @@ def rule(action, value):
     ],
     ids=["burst", "minimum", "level"],
 )
-@pytest.mark.needs_qemu  # in virtual time, the kernel does not refill the memory for the map of rules
+@pytest.mark.real_clock  # in virtual time, the kernel does not refill the memory for the map of rules
 def test_nothing_that_a_pod_asks_for_lifts_the_limit(node, annotations):
     node.apply(annotations=annotations)
     with node.sending(CROWD[:2], is_download=False) as received:

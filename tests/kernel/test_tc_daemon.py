@@ -6,7 +6,7 @@ import contextlib
 import re
 import signal
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 
 import pytest
@@ -16,7 +16,6 @@ from netqos.rig.daemon import Daemon, workload
 from netqos.rig.networks import NETWORKS
 from netqos.rig.node import Rig
 from netqos.rig.probes import start_echo
-from netqos.rig.stalls import StallWitness
 from netqos_tc.model.handles import IFB_NAME as IFB
 from testbed.namespaces.ruleset import without_flows
 from testbed.namespaces.tc_node import send
@@ -71,15 +70,6 @@ def has_passed(daemon: Daemon) -> bool:
     """Wait for the current pass to end, because it would also repair any drift that happens during it."""
     passes = daemon.client.get("/v1/status")["passes"]
     return eventually(lambda: daemon.client.get("/v1/status")["passes"] > passes)
-
-
-def promptly(daemon: Daemon, check: Callable[[], object], timeout_s: float) -> bool:
-    """Poll until `check` is true. Only if the machine stalled, the daemon gets one whole pass after the timeout."""
-    with StallWitness() as witness:
-        if eventually(check, timeout_s):
-            return True
-    # The first pass to end may have begun before the change.
-    return bool(witness.stalls) and has_passed(daemon) and has_passed(daemon) and bool(check())
 
 
 def test_repeated_root_deletion_never_leaves_a_partial_tree(rig: Rig, daemon: Daemon) -> None:
@@ -165,11 +155,11 @@ def test_a_foreign_rule_that_sets_a_managed_class_is_in_status_while_it_exists(
     rig.node.run(
         ["nft", "-f", "-"], text=f"{chain}add rule ip qos late ip saddr {source} meta priority set {leaf}\n"
     )
-    assert promptly(daemon, lambda: findings(daemon).get("class-set-by-others") == "error", 3)
+    assert eventually(lambda: findings(daemon).get("class-set-by-others") == "error", 3)
     explained = daemon.client.get("/v1/explain?pod=batch")["findings"]
     assert [finding["code"] for finding in explained] == ["class-set-by-others"]
     rig.node.run(["nft", "flush", "chain", "ip", "qos", "late"])
-    assert promptly(daemon, lambda: "class-set-by-others" not in findings(daemon), 3)
+    assert eventually(lambda: "class-set-by-others" not in findings(daemon), 3)
     assert repairs(daemon) == 0
 
 
@@ -207,7 +197,7 @@ def test_a_foreign_verdict_in_the_table_is_removed_every_time(rig: Rig, daemon: 
         "insert rule inet netqos forward meta l4proto tcp drop",
     ):
         rig.node.run(["nft", command])
-        assert promptly(daemon, is_whole, 2), command
+        assert eventually(is_whole, 2), command
     assert "repair-backoff" in findings(daemon)
     rig.node.run(["nft", "flush chain inet netqos output"])
     time.sleep(1)
@@ -243,7 +233,7 @@ def test_the_ifb_is_repaired_every_time(rig: Rig, daemon: Daemon) -> None:
     for command in ("del", "del", "set down", "del", "del"):
         verb, *words = command.split()
         rig.node.run(["ip", "link", verb, IFB, *words])
-        assert promptly(daemon, lambda: redirects_to_a_tree(rig), 2), command
+        assert eventually(lambda: redirects_to_a_tree(rig), 2), command
     assert not start_echo(rig.wire, rig.pod("web").address, count=10).result().lost_at_s
 
 

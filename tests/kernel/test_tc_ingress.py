@@ -33,7 +33,6 @@ from testbed.checks.exchange import transfer
 from testbed.namespaces.ruleset import without_flows
 from testbed.namespaces.tc_host import make_backend
 from testbed.namespaces.tc_node import WIRE_PORT, ShapedNode, send, shaped_node
-from testbed.rates import assert_unless_stalled
 from testbed.waiting import pause
 from tests.kernel.drifts import RX_DRIFTS
 
@@ -312,6 +311,7 @@ async def test_a_partly_applied_plan_is_completed_by_the_next_backend() -> None:
 
 @pytest.mark.serial
 @pytest.mark.parametrize("has_hook", [True, False])
+@pytest.mark.real_clock
 async def test_churn_under_load_loses_packets_only_when_clsact_is_created(has_hook: bool) -> None:
     """The kernel stops a device for about a millisecond while its clsact qdisc is added or removed."""
     with shaped_node("web", "bulk") as node:
@@ -515,16 +515,12 @@ async def test_large_packets_and_jumbo_frames_pass_intact() -> None:
         await node.apply_state(desired(node, pod(node, "web"), rx_bps=2000 * M))
         minor = await node.minor("web")
         traffic.tcp("web", towards_pod=True).start()
-
-        def check() -> None:
-            pause(0.5)
-            before = node.classes(RX)[minor].counters
-            pause(0.5)
-            after = node.classes(RX)[minor].counters
-            assert (after.sent_bytes - before.sent_bytes) * 8 > 500 * M
-            assert (after.sent_bytes - before.sent_bytes) / (after.sent_packets - before.sent_packets) > 8000
-
-        assert_unless_stalled(check)
+        pause(0.5)
+        before = node.classes(RX)[minor].counters
+        pause(0.5)
+        after = node.classes(RX)[minor].counters
+        assert (after.sent_bytes - before.sent_bytes) * 8 > 500 * M
+        assert (after.sent_bytes - before.sent_bytes) / (after.sent_packets - before.sent_packets) > 8000
 
 
 @pytest.mark.parametrize("name", RX_DRIFTS)

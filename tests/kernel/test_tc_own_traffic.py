@@ -14,12 +14,11 @@ from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.short_transfers import lost_in_bursts, upload_seconds
 from testbed.namespaces.tc_node import WIRE_PORT, shaped_node
 from testbed.namespaces.thin_flows import Exchange, thin_flow
-from testbed.rates import about, assert_rates, assert_unless_stalled, at_least, shares
+from testbed.rates import about, assert_rates, at_least, shares
 
 pytestmark = [
     pytest.mark.kernel("veth", "htb", "tbf", "fq_codel", "netem", "u32", "nft-fib", "nft-socket"),
     pytest.mark.serial,
-    pytest.mark.emulable,
 ]
 
 M = 1_000_000
@@ -67,10 +66,7 @@ def assert_requests_do_not_queue(rig):
         with thin_flow(rig.wire, service, service.address, REQUEST) as ask:
             return ask(1).result().percentile_s(95)
 
-    def check():
-        assert min(p95_s(), p95_s()) < 0.005
-
-    assert_unless_stalled(check)
+    assert min(p95_s(), p95_s()) < 0.005
 
 
 async def test_five_uploading_pods_get_equal_shares_and_their_requests_do_not_queue():
@@ -107,38 +103,27 @@ async def test_a_download_under_a_low_limit_slows_neither_the_pods_upload_nor_it
         def counters():
             return {direction.value: node.sent_bytes(direction)[minor] for direction in Direction}
 
-        def check_requests():
-            with thin_flow(
-                node.rig.wire, service, service.address, Exchange(socket.SOCK_STREAM, 100, 100, 0.1)
-            ) as ask:
-                assert ask(3).result().percentile_s(90) < 100_000 / limit_bps
-
         jobs = [(Job(1, congestion, is_upload=is_upload), [service]) for is_upload in (False, True)]
         with batch_jobs(jobs, node.rig.wire):
             assert_rates(
                 counters, {"tx": at_least(8.5 * limit_bps), "rx": at_least(0.9 * limit_bps)}, settle_s=3
             )
-            assert_unless_stalled(check_requests)
+            with thin_flow(
+                node.rig.wire, service, service.address, Exchange(socket.SOCK_STREAM, 100, 100, 0.1)
+            ) as ask:
+                assert ask(3).result().percentile_s(90) < 100_000 / limit_bps
 
 
 async def test_bursts_far_below_a_limit_lose_nothing():
     async with behind_a_line({"service": Level.L1}, limited="service") as node:
-
-        def check():
-            assert lost_in_bursts(node.rig, "service", datagrams=60, mean_bps=LIMIT_BPS / 7) == 0
-
-        assert_unless_stalled(check)
+        assert lost_in_bursts(node.rig, "service", datagrams=60, mean_bps=LIMIT_BPS / 7) == 0
 
 
 async def test_an_upload_to_a_distant_peer_fills_an_idle_link():
     """It takes 1.6 s on a stock node, and over 3 s through a short FIFO."""
     async with behind_a_line({"copy": Level.L1}, round_trip_ms=80) as node:
-
-        def check():
-            seconds = sorted(upload_seconds(node.rig, "copy", 20 * M) for _ in range(3))
-            assert seconds[1] < 2
-
-        assert_unless_stalled(check)
+        seconds = sorted(upload_seconds(node.rig, "copy", 20 * M) for _ in range(3))
+        assert seconds[1] < 2
 
 
 def flood(address):

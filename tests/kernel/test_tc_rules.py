@@ -326,6 +326,7 @@ async def test_a_host_network_pod_has_its_egress_rules() -> None:
 
 @pytest.mark.serial
 @pytest.mark.parametrize("direction", [TX, RX])
+@pytest.mark.real_clock
 async def test_adding_the_first_rule_and_removing_the_last_loses_no_packet(direction: Direction) -> None:
     with shaped_node("web") as node:
         rule = Rule(matches=(ports(5001),), maximum_bps=9 * M)

@@ -58,6 +58,7 @@ def arrivals(node: ShapedNode) -> Iterator[list[int]]:
 
 
 @pytest.mark.serial
+@pytest.mark.real_clock
 async def test_takeover_and_cleanup_cost_a_few_milliseconds_at_most() -> None:
     """The kernel stops a device briefly while its root qdisc is replaced. Nothing may add to that pause."""
     with shaped_node("web", "bulk") as node, arrivals(node) as got:
@@ -73,6 +74,7 @@ async def test_takeover_and_cleanup_cost_a_few_milliseconds_at_most() -> None:
 
 
 @pytest.mark.serial
+@pytest.mark.real_clock
 async def test_adopting_a_tree_under_load_writes_and_loses_nothing() -> None:
     with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic, arrivals(node) as got:
         desired = node.node(node.pod("web", Level.L0), node.pod("bulk", Level.L2))
@@ -90,6 +92,7 @@ async def test_adopting_a_tree_under_load_writes_and_loses_nothing() -> None:
 
 
 @pytest.mark.serial
+@pytest.mark.real_clock
 async def test_moving_between_levels_under_load_loses_nothing() -> None:
     with shaped_node("web", "bulk") as node, Traffic(node.rig) as traffic, arrivals(node) as got:
         bulk = node.pod("bulk", Level.L2)
@@ -109,6 +112,7 @@ async def test_moving_between_levels_under_load_loses_nothing() -> None:
 
 
 @pytest.mark.serial
+@pytest.mark.real_clock
 async def test_a_busy_leaf_is_drained_before_it_is_deleted() -> None:
     """Packets are queued behind the pod's limit when it moves, and all of them arrive."""
     with shaped_node("web") as node, arrivals(node) as got:

@@ -105,7 +105,6 @@ async def test_wireguards_outer_packets_count_in_the_class_of_the_inner_ones():
 
 
 @pytest.mark.serial
-@pytest.mark.emulable
 @pytest.mark.kernel("wireguard", "bpf", "cls-bpf")
 @pytest.mark.parametrize("direction", Direction)
 async def test_limits_and_levels_hold_through_wireguard(direction):

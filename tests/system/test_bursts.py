@@ -65,7 +65,6 @@ def test_burst_passes_once_and_no_edit_refills_it(backend, within_node):
 
 
 @pytest.mark.serial
-@pytest.mark.emulable
 @pytest.mark.parametrize("backend", ["tc", pytest.param("ebpf", marks=pytest.mark.kernel("fq"))])
 def test_burst_takes_nothing_from_the_guarantee_of_another_level(backend):
     """L2 leaves 14M of 20M, so a burst of 5 s at a limit of 12M lasts for half a minute."""

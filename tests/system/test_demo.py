@@ -49,6 +49,7 @@ def open_folder() -> Iterator[Path]:
 
 
 @pytest.mark.serial
+@pytest.mark.real_clock
 def test_demo_meets_the_guarantees_for_an_unprivileged_user(open_folder: Path) -> None:
     picture = open_folder / "demo.svg"
     command = [*drop_root(), *DEMO, *SHORT, "--json", "--svg", str(picture)]
@@ -100,6 +101,7 @@ def test_demo_meets_the_guarantees_for_an_unprivileged_user(open_folder: Path) -
 
 
 @pytest.mark.serial
+@pytest.mark.real_clock
 def test_a_phase_in_which_the_demo_is_paused_runs_again() -> None:
     """The last phase is paused, because its repeat also removes a limit and sets it again."""
     with subprocess.Popen(
@@ -130,6 +132,7 @@ sys.exit(command.main(["--seconds", "12.5", "--json"]))
 
 
 @pytest.mark.serial
+@pytest.mark.real_clock
 def test_a_guarantee_that_the_daemon_does_not_keep_fails_the_demo() -> None:
     command = [sys.executable, "-c", WITH_A_WRONG_GUARANTEE]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -214,6 +217,7 @@ def test_ctrl_c_during_the_user_namespace_reexec_is_handled() -> None:
 
 
 @pytest.mark.serial
+@pytest.mark.real_clock
 def test_a_phase_begins_once_its_limit_is_set(monkeypatch) -> None:
     policy = default_policy(50_000_000)
     scenario = build_scenario(seconds=12.5, sides={Direction.TX: policy.sides.tx})

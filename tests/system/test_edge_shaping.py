@@ -25,7 +25,6 @@ from tests.system.edgenode import GUARANTEES_BPS, RX, TOTAL_BPS, TX, M, datapath
 pytestmark = [
     pytest.mark.kernel("veth", "tbf", "nft", "tool:iperf3"),
     pytest.mark.serial,
-    pytest.mark.emulable,
 ]
 
 PODS = {"web": Level.L0, "db": Level.L1, "batch": Level.L2}

@@ -23,11 +23,11 @@ from testbed.namespaces.bursts import delays_in_bursts
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.ordinary_node import running_agent
 from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
-from testbed.rates import GSO_BYTES, assert_rates, assert_unless_stalled, at_least
+from testbed.rates import GSO_BYTES, assert_rates, at_least
 from testbed.waiting import eventually, pause, wait_until
 from tests.system.edgenode import M, datapaths
 
-pytestmark = [pytest.mark.kernel("veth", "tbf", "bridge", "u32"), pytest.mark.serial, pytest.mark.emulable]
+pytestmark = [pytest.mark.kernel("veth", "tbf", "bridge", "u32"), pytest.mark.serial]
 
 LINE_BPS, TOTAL_BPS = 100 * M, 98 * M
 LEVELS = {"service": Level.L1, "db": Level.L0, "cache": Level.L1, "batch1": Level.L2, "batch2": Level.L2}
@@ -84,11 +84,8 @@ def line_queue_ms(rig):
 
 
 def assert_line_drains(rig):
-    def check():
-        assert line_queue_ms(rig) < 5
-
     pause(3)
-    assert_unless_stalled(check)
+    assert line_queue_ms(rig) < 5
 
 
 def withholds(rig):
@@ -128,7 +125,7 @@ def test_the_lines_queue_drains_beside_senders_that_ignore_drops(datapath):
 
 @on_both
 @pytest.mark.kernel("bbr")
-@pytest.mark.needs_qemu  # in virtual time these windows outgrow the long queues: see the benchmarks' known misses
+@pytest.mark.real_clock  # in virtual time these windows outgrow the long queues: see the benchmarks' known misses
 def test_long_queues_drain_the_line_where_headroom_alone_cannot(datapath):
     """BBR remembers its highest rate for ten round trips. In the long queues these take up to 4 s.
 
@@ -151,12 +148,9 @@ def test_a_services_connections_wait_for_no_held_acks_of_a_job(datapath):
             with thin_flow(rig.wire, service, service.address, HEARTBEAT._replace(gap_s=0.01)) as ask:
                 return max(ask(0.03).result().seconds)
 
-        def check():
-            delays_s = [longest_s() for _ in range(50)]
-            assert sum(delay_s > 0.025 for delay_s in delays_s) <= 2, sorted(delays_s)[-12:]
-
         pause(2)
-        assert_unless_stalled(check)
+        delays_s = [longest_s() for _ in range(50)]
+        assert sum(delay_s > 0.025 for delay_s in delays_s) <= 2, sorted(delays_s)[-12:]
 
 
 @on_tc
@@ -193,14 +187,10 @@ def test_only_the_pods_that_overload_get_long_queues_and_only_while_they_do(data
 def test_a_service_that_fills_its_cache_gets_no_long_queue(datapath):
     with node(datapath) as daemon:
         rig, cache = daemon.rig, daemon.rig.pod("cache")
-
-        def check():
-            with thin_flow(rig.wire, cache, cache.address, HEARTBEAT) as ask:
-                assert ask(3).result().percentile_s(50) < 0.02
-
         with batch_job(DOWNLOADS, [cache], rig.wire):
             pause(3)
-            assert_unless_stalled(check)
+            with thin_flow(rig.wire, cache, cache.address, HEARTBEAT) as ask:
+                assert ask(3).result().percentile_s(50) < 0.02
 
 
 @on_tc
@@ -231,11 +221,7 @@ def test_batch_work_alone_keeps_the_whole_total(datapath):
 def test_a_few_steady_downloads_lose_next_to_nothing(datapath, job, line_bps):
     with node(datapath, line_bps=line_bps) as daemon, downloading(daemon.rig, job):
         pause(2)
-
-        def check():
-            assert statistics.mean(sampled(lambda: ingress(daemon)["headroom_bps"], 3)) < 0.03 * TOTAL_BPS
-
-        assert_unless_stalled(check)
+        assert statistics.mean(sampled(lambda: ingress(daemon)["headroom_bps"], 3)) < 0.03 * TOTAL_BPS
 
 
 @on_tc
@@ -247,24 +233,16 @@ def test_a_service_does_not_wait_from_a_jobs_third_burst_on_and_no_headroom_coun
         rig, service = daemon.rig, daemon.rig.pod("service")
         job = BURSTS._replace(every_s=every_s)
         with thin_flow(rig.wire, service, service.address, HEARTBEAT._replace(gap_s=0.01)) as ask:
-
-            def check():
-                bursts = delays_in_bursts(rig, job, ["batch1"], ask, bursts=4, line_bps=LINE_BPS)
-                assert max(burst.percentile_s(50) for burst in bursts[2:]) < 0.005
-
             ask(3).result()
-            assert_unless_stalled(check)
+            bursts = delays_in_bursts(rig, job, ["batch1"], ask, bursts=4, line_bps=LINE_BPS)
+            assert max(burst.percentile_s(50) for burst in bursts[2:]) < 0.005
             ask(120)
             wait_until(lambda: ingress(daemon)["headroom_bps"] == 0)
             assert withholds(rig)
-
-            def check_steady_download_ends_standby():
-                pause(0.5)  # so that a repeat counts as a new load
-                with downloading(rig, Job(1)):
-                    wait_until(lambda: not withholds(rig), timeout_s=5)
-
             # A stall can cut the steady download into bursts, which keep the headroom.
-            assert_unless_stalled(check_steady_download_ends_standby)
+            pause(0.5)  # so that a repeat counts as a new load
+            with downloading(rig, Job(1)):
+                wait_until(lambda: not withholds(rig), timeout_s=5)
 
 
 @on_tc

@@ -65,6 +65,7 @@ class Connections:
 
 
 @pytest.mark.parametrize("datapath", datapaths("tc", "ebpf-police"))
+@pytest.mark.real_clock
 def test_thin_critical_and_unlimited_l0_connections_survive_every_failure(datapath):
     with contextlib.ExitStack() as stack:
         daemon = stack.enter_context(edge_node(datapath, host_pods=("host", "online", "job")))

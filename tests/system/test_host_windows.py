@@ -237,7 +237,7 @@ def test_the_hosts_download_through_an_overlay_is_bounded():
         expect_low_window(rig.node, rig.remote, rig.remote.address, port=5000)
 
 
-@pytest.mark.needs_qemu
+@pytest.mark.real_clock
 def test_a_mount_that_is_older_than_the_agent_is_adopted():
     with (
         host_node(rights=CHART_RIGHTS) as (rig, daemon),

@@ -12,11 +12,11 @@ from netqos.rig.node import Rig
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.ordinary_node import running_agent
 from testbed.namespaces.thin_flows import HEARTBEAT, Exchange, thin_flow
-from testbed.rates import GSO_BYTES, assert_rates, assert_unless_stalled, at_least
+from testbed.rates import GSO_BYTES, assert_rates, at_least
 from testbed.waiting import pause
 from tests.system.edgenode import NEEDS, M
 
-pytestmark = [NEEDS["ebpf"], pytest.mark.kernel("veth", "tbf"), pytest.mark.serial, pytest.mark.emulable]
+pytestmark = [NEEDS["ebpf"], pytest.mark.kernel("veth", "tbf"), pytest.mark.serial]
 
 LINE_BPS, TOTAL_BPS = 100 * M, 98 * M
 MESSAGE_BYTES = 128 << 10
@@ -40,12 +40,8 @@ def upload(flows, rig, pod, streams=1):
 
 def assert_p90_below(rig, exchange, seconds):
     service = rig.pod("service")
-
-    def check():
-        with thin_flow(rig.wire, service, service.address, exchange) as ask:
-            assert ask(4).result().percentile_s(90) < seconds
-
-    assert_unless_stalled(check)
+    with thin_flow(rig.wire, service, service.address, exchange) as ask:
+        assert ask(4).result().percentile_s(90) < seconds
 
 
 def test_a_response_of_128_kib_does_not_wait_behind_a_greedy_pod(rig):

@@ -15,7 +15,7 @@ from testbed.namespaces.cut_totals import losing_every_40th_packet, store_ingres
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.ordinary_node import running_agent
 from testbed.namespaces.thin_flows import HEARTBEAT, Exchange, thin_flow
-from testbed.rates import GSO_BYTES, assert_rates, assert_unless_stalled, at_least
+from testbed.rates import GSO_BYTES, assert_rates, at_least
 from testbed.setups.bottleneck import path_of
 from testbed.waiting import pause, wait_until
 from tests.system.edgenode import NEEDS, M
@@ -67,13 +67,9 @@ def test_under_a_cut_total_a_service_does_not_wait_long_behind_its_own_downloads
             thin_flow(rig.wire, service, service.address, HEARTBEAT) as ask,
             batch_job(Job(4), [service], rig.wire),
         ):
-
-            def check():
-                wait_until(lambda: daemon.client.get("/v1/status")["directions"]["rx"]["total_bps"] < 97 * M)
-                assert ask(3).result().percentile_s(50) < 0.015
-
             pause(6)  # a daemon that starts with a cut first tries a higher total
-            assert_unless_stalled(check)
+            wait_until(lambda: daemon.client.get("/v1/status")["directions"]["rx"]["total_bps"] < 97 * M)
+            assert ask(3).result().percentile_s(50) < 0.015
 
 
 @pytest.mark.kernel("bbr")

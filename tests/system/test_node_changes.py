@@ -12,7 +12,7 @@ import pytest
 from netqos.rig.daemon import DEADLINE_S, netqosctl
 from netqos.rig.node import Rig
 from testbed.pod_networks.catalog import Peer
-from testbed.rates import assert_unless_stalled, at_most
+from testbed.rates import at_most
 from testbed.waiting import wait_until
 from tests.system.podnetworks.installation import LIMIT_BPS, installed, limited
 from tests.system.podnetworks.streams import Streams
@@ -185,6 +185,7 @@ def probed(rig):
 
 
 @pytest.mark.serial
+@pytest.mark.real_clock
 def test_healthz_answers_throughout_a_switch_and_a_back_out_of_110_pods():
     names = [f"pod-{number}" for number in range(110)]
     with Rig(names) as rig, installed(rig) as daemon:
@@ -194,12 +195,8 @@ def test_healthz_answers_throughout_a_switch_and_a_back_out_of_110_pods():
         }
         daemon.configure({**common, "backends": ["tc"]})
         daemon.start()
-
-        def switch_and_back():
-            with probed(rig) as durations_s:
-                for backend in ("ebpf", "tc"):
-                    daemon.configure({**common, "backends": [backend]})
-                    wait_until(lambda backend=backend: daemon.runs(backend))
-            assert max(durations_s) < 2  # the timeout of the startup and readiness probes
-
-        assert_unless_stalled(switch_and_back)
+        with probed(rig) as durations_s:
+            for backend in ("ebpf", "tc"):
+                daemon.configure({**common, "backends": [backend]})
+                wait_until(lambda backend=backend: daemon.runs(backend))
+        assert max(durations_s) < 2  # the timeout of the startup and readiness probes

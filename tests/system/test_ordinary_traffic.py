@@ -27,11 +27,11 @@ from testbed.namespaces.ordinary_node import (
     running_agent,
 )
 from testbed.namespaces.thin_flows import DNS, thin_flow
-from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least
+from testbed.rates import GSO_BYTES, about, assert_rates, at_least
 from testbed.waiting import pause, wait_until
 from tests.system.edgenode import M, datapaths
 
-pytestmark = [pytest.mark.kernel("veth", "tbf", "nft", "vxlan"), pytest.mark.serial, pytest.mark.emulable]
+pytestmark = [pytest.mark.kernel("veth", "tbf", "nft", "vxlan"), pytest.mark.serial]
 
 TOTAL_BPS, L0_BPS, PRIVATE_BPS, LIMIT_BPS = 20 * M, 8 * M, 50 * M, 10 * M
 EGRESS_BPS = 50 * M
@@ -172,11 +172,7 @@ def test_the_hosts_uploads_cost_it_no_dns_query(daemon, family):
         flows.open(rig.node, rig.wire, address, streams=32)
         flows.start()
         wait_until(lambda: sum(flows.received().values()) > EGRESS_BPS / 4)
-
-        def check():
-            assert ask(1.5).result().lost == 0
-
-        assert_unless_stalled(check)
+        assert ask(1.5).result().lost == 0
 
 
 @on("tc")

@@ -186,7 +186,6 @@ def test_rates_hold_under_a_flood_change_live_and_show_in_top(backend):
 
 
 @pytest.mark.serial
-@pytest.mark.emulable
 @pytest.mark.kernel("tool:iperf3")
 @pytest.mark.parametrize("backend", ["tc", pytest.param("ebpf", marks=pytest.mark.kernel("fq"))])
 def test_bulk_tcp_is_held_to_the_rate_in_segments(backend):

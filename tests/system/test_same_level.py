@@ -16,7 +16,7 @@ from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.ordinary_node import running_agent
 from testbed.namespaces.thin_flows import DNS, Exchange, thin_flow
-from testbed.rates import GSO_BYTES, about, assert_rates, assert_unless_stalled, at_least, shares
+from testbed.rates import GSO_BYTES, about, assert_rates, at_least, shares
 from testbed.waiting import pause, wait_until
 from tests.system.edgenode import NEEDS, M
 from tests.system.own_rates import egress_class, own_rate_bps
@@ -78,13 +78,9 @@ def test_a_light_pod_does_not_wait_and_only_its_class_is_written_while_the_level
         with thin_flow(rig.wire, service, service.address, MESSAGE) as ask:
             idle_s = ask(2).result().percentile_s(90)
             assert own_rate_bps(rig, classid) == planned_bps
-
-            def check():
-                assert ask(2).result().percentile_s(90) < idle_s + 0.002
-
             with uploading(rig):
                 ask(3).result()
-                assert_unless_stalled(check)
+                assert ask(2).result().percentile_s(90) < idle_s + 0.002
                 assert own_rate_bps(rig, classid) >= 8 * M
                 assert all(own_rate_bps(rig, egress_class(daemon, name)) == planned_bps for name in JOBS)
                 assert not daemon.client.get("/v1/plan")["plans"][0]["operations"]
@@ -102,15 +98,12 @@ def test_a_light_pod_keeps_its_rate_through_a_pause_and_does_not_wait_in_the_nex
                 with uploading(rig):
                     return ask(1.2).result().percentile_s(50)
 
-            def check():
-                idle_s = ask(5).result().percentile_s(50)
-                assert own_rate_bps(rig, classid) > M
-                assert median_in_burst_s() < idle_s + 0.002
-
             for _ in range(2):
                 ask(5).result()
                 median_in_burst_s()
-            assert_unless_stalled(check)
+            idle_s = ask(5).result().percentile_s(50)
+            assert own_rate_bps(rig, classid) > M
+            assert median_in_burst_s() < idle_s + 0.002
 
 
 def test_a_service_with_a_few_percent_of_the_line_gets_headroom_beside_eight_jobs():
@@ -123,12 +116,8 @@ def test_a_service_with_a_few_percent_of_the_line_gets_headroom_beside_eight_job
             batch_job(Job(64), jobs, rig.wire),
             thin_flow(rig.wire, service, service.address, requests) as ask,
         ):
-
-            def check():
-                assert ask(3).result().percentile_s(50) < 0.005
-
             ask(8).result()
-            assert_unless_stalled(check)
+            assert ask(3).result().percentile_s(50) < 0.005
 
 
 def test_an_own_rate_comes_back_after_a_new_limit_and_after_a_repair():
@@ -189,9 +178,5 @@ def test_a_pods_uploads_cost_it_at_most_a_percent_of_its_dns_queries(pod):
             batch_job(Job(8, is_upload=True), [rig.pod(pod)], rig.wire),
         ):
             pause(1)
-
-            def check():
-                delays = ask(4).result()
-                assert delays.lost <= 0.01 * len(delays.seconds)
-
-            assert_unless_stalled(check)
+            delays = ask(4).result()
+            assert delays.lost <= 0.01 * len(delays.seconds)

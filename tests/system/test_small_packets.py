@@ -8,11 +8,10 @@ from netqos.rig.node import Rig
 from testbed.namespaces.batch_jobs import Job, batch_job
 from testbed.namespaces.ordinary_node import running_agent
 from testbed.namespaces.thin_flows import DNS, thin_flow
-from testbed.rates import assert_unless_stalled
 from testbed.waiting import pause
 from tests.system.edgenode import M, datapaths
 
-pytestmark = [pytest.mark.serial, pytest.mark.emulable]
+pytestmark = [pytest.mark.serial]
 
 UPLOADS = Job(10, is_upload=True)
 
@@ -37,18 +36,12 @@ def queries_beside_uploads(rig, sender):
 @pytest.mark.parametrize("daemon", datapaths("tc"), indirect=True)
 @pytest.mark.parametrize("pod", ["listed", "limited", "unlisted"])
 def test_a_pod_loses_at_most_one_percent_of_its_queries(daemon, pod):
-    def check():
-        delays = queries_beside_uploads(daemon.rig, daemon.rig.pod(pod))
-        assert delays.lost <= 0.01 * len(delays.seconds)
-
-    assert_unless_stalled(check)
+    delays = queries_beside_uploads(daemon.rig, daemon.rig.pod(pod))
+    assert delays.lost <= 0.01 * len(delays.seconds)
 
 
 @pytest.mark.parametrize("daemon", datapaths("tc", "ebpf"), indirect=True)
 def test_the_queries_of_critical_services_do_not_wait_behind_their_uploads(daemon):
-    def check():
-        delays = daemon.container.call(queries_beside_uploads, daemon.rig, daemon.rig.node)
-        assert delays.lost == 0
-        assert delays.percentile_s(50) < 0.003
-
-    assert_unless_stalled(check)
+    delays = daemon.container.call(queries_beside_uploads, daemon.rig, daemon.rig.node)
+    assert delays.lost == 0
+    assert delays.percentile_s(50) < 0.003

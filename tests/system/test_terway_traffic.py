@@ -15,7 +15,7 @@ from netqos.rig.meter import Meter, Source, udp_framing
 from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic, arriving
-from testbed.rates import about, assert_rates, assert_unless_stalled, at_least
+from testbed.rates import about, assert_rates, at_least
 from testbed.terway import daemon as terway_qos
 from testbed.waiting import wait_until
 
@@ -75,18 +75,15 @@ def escaped_limits(daemon):
 
 @pytest.mark.serial
 def test_an_l0_flow_that_joins_sixteen_others_gets_its_guarantee():
-    def join():
-        with node() as (rig, _daemon), Traffic(rig) as traffic:
-            time.sleep(3.5)  # terway-qos's rates start at 0, and reach their ceilings while the link is idle
-            for name in ("db", "batch"):
-                traffic.tcp(name, streams=8, congestion="cubic").start()
-            web = traffic.tcp("web", congestion="cubic")
-            with Meter(rig.wire, {"web": arriving(rig, "web", Direction.TX)}) as meter:
-                time.sleep(4)  # L1 and L2 fill the line's queue before L0 joins
-                web.start()
-                assert_rates(meter, {"web": at_least(0.9 * 32 * M)}, settle_s=5, windows=1, window_s=3)
-
-    assert_unless_stalled(join)
+    with node() as (rig, _daemon), Traffic(rig) as traffic:
+        time.sleep(3.5)  # terway-qos's rates start at 0, and reach their ceilings while the link is idle
+        for name in ("db", "batch"):
+            traffic.tcp(name, streams=8, congestion="cubic").start()
+        web = traffic.tcp("web", congestion="cubic")
+        with Meter(rig.wire, {"web": arriving(rig, "web", Direction.TX)}) as meter:
+            time.sleep(4)  # L1 and L2 fill the line's queue before L0 joins
+            web.start()
+            assert_rates(meter, {"web": at_least(0.9 * 32 * M)}, settle_s=5, windows=1, window_s=3)
 
 
 @pytest.mark.serial

@@ -71,7 +71,6 @@ def test_only_the_pods_at_their_limit_are_throttled(backend):
         daemon.stop()
 
 
-@pytest.mark.emulable
 @pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
 def test_a_pod_that_waits_for_its_own_limits_is_listed_and_one_that_waits_for_its_level_is_not(datapath):
     limits = {

@@ -24,7 +24,7 @@ from tests.system.window_node import (
     windows_of,
 )
 
-pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "bridge"), pytest.mark.needs_qemu]
+pytestmark = [pytest.mark.kernel("htb", "nft", "ifb", "tbf", "bpf", "bridge"), pytest.mark.real_clock]
 
 
 @pytest.fixture

@@ -58,7 +58,7 @@ def test_a_job_stays_bounded_beside_a_pod_that_receives_much(neighbour):
 
 
 @on_both
-@pytest.mark.needs_qemu
+@pytest.mark.real_clock
 @pytest.mark.parametrize("level", [Level.L1, Level.L0])
 def test_the_lasting_connection_of_a_heavy_pod_above_l2_is_adopted(backend, level):
     levels = dict.fromkeys(LEVELS, level)

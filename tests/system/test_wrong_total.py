@@ -21,7 +21,6 @@ from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.line import limit_line
 from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
 from testbed.pod_networks import cilium
-from testbed.rates import assert_unless_stalled
 from testbed.setups.burstable_line import set_line
 from testbed.setups.measure_steps import Case, measured
 from testbed.waiting import pause, wait_until
@@ -72,7 +71,6 @@ def status_text(daemon):
     return " ".join(run_tool(netqosctl(daemon, ["status"])).stdout.split())
 
 
-@pytest.mark.emulable
 @pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
 @pytest.mark.parametrize(("total", "direction"), [("10G", Direction.TX), ("150M", Direction.RX)])
 def test_one_batch_pod_on_a_slow_line_gives_a_warning_and_lowers_nothing(datapath, total, direction):
@@ -173,7 +171,6 @@ def test_a_pod_that_is_steady_at_its_limit_leaves_the_link_room(datapath):
         assert protection(daemon, Direction.TX)["state"] == "not-full"
 
 
-@pytest.mark.emulable
 @pytest.mark.kernel("tool:iperf3")
 @pytest.mark.parametrize("datapath", datapaths("tc", "ebpf"))
 def test_steady_traffic_and_a_pod_at_its_limit_give_no_warning(datapath):
@@ -269,11 +266,8 @@ def test_ingress_that_skips_the_pods_devices_is_not_measured(host_routing):
 
 @pytest.mark.parametrize("case", [Case(50 * M, is_busy=True), Case(1000 * M)], ids=str)
 def test_measure_finds_the_rate_of_the_whole_uplink(case):
-    def check():
-        measurements = [(result["limited_by"], result["carried_bps"]) for result in measured(case).values()]
-        assert measurements == [("link", pytest.approx(case.line_bps, rel=0.05))] * 2
-
-    assert_unless_stalled(check)
+    measurements = [(result["limited_by"], result["carried_bps"]) for result in measured(case).values()]
+    assert measurements == [("link", pytest.approx(case.line_bps, rel=0.05))] * 2
 
 
 @pytest.mark.kernel("vxlan")

@@ -17,7 +17,6 @@ from testbed.rates import (
     STALLED,
     about,
     assert_rates,
-    assert_unless_stalled,
     at_least,
     at_most,
     judge,
@@ -95,23 +94,11 @@ def test_the_measurement_waits_for_a_rate_that_only_a_burst_would_excuse(monkeyp
     assert recordings == []
 
 
-def missing_a_rate():
-    assert_rates(lambda: {"a": 0}, {"a": at_least(M)}, settle_s=0, window_s=0.001)
-
-
-def losing_packets():
-    def check():
-        raise AssertionError
-
-    assert_unless_stalled(check)
-
-
-@pytest.mark.parametrize("measure", [missing_a_rate, losing_packets])
 @pytest.mark.parametrize(
     ("stalled", "outcome"),
     [([False], AssertionError), ([True, False], AssertionError), ([True, True], pytest.skip.Exception)],
 )
-def test_a_stalled_measurement_is_repeated_once_and_then_skipped(monkeypatch, measure, stalled, outcome):
+def test_a_stalled_measurement_is_repeated_once_and_then_skipped(monkeypatch, stalled, outcome):
     left = list(stalled)
 
     class Scripted(StallWitness):
@@ -123,7 +110,7 @@ def test_a_stalled_measurement_is_repeated_once_and_then_skipped(monkeypatch, me
 
     monkeypatch.setattr(rates, "StallWitness", Scripted)
     with pytest.raises((AssertionError, pytest.skip.Exception)) as raised:
-        measure()
+        assert_rates(lambda: {"a": 0}, {"a": at_least(M)}, settle_s=0, window_s=0.001)
     assert (raised.type, str(raised.value).startswith(STALLED), left) == (outcome, all(stalled), [])
 
 

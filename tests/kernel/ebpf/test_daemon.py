@@ -22,7 +22,7 @@ from netqos.rig.traffic import Datagrams, Traffic, arriving
 from netqos_ebpf.kernel.datapath import Datapath
 from netqos_ebpf.plan.objects import IngressPlace
 from testbed import features
-from testbed.rates import about, assert_rates, assert_unless_stalled
+from testbed.rates import about, assert_rates
 from testbed.waiting import eventually, pause, wait_until
 
 pytestmark = [pytest.mark.kernel("veth", "bpf")]
@@ -204,6 +204,7 @@ def test_limits_hold_through_a_restart_that_attaches_nothing(rig, root, attach):
 
 @pytest.mark.serial
 @pytest.mark.kernel("htb", "nft", "u32", "nft-fib", "nft-socket")
+@pytest.mark.real_clock
 def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(rig, root):
     rig.node.run(["tc", "qdisc", "add", "dev", rig.uplink, "root", "handle", "9:", "pfifo_fast"])
     before = footprint(rig, root)
@@ -233,7 +234,7 @@ def test_switching_backends_keeps_traffic_flowing_and_cleanup_restores_the_node(
         assert sum(echo.result().lost for echo in echoes) <= 2
 
     for old, new in (("tc", "ebpf"), ("ebpf", "tc")):
-        assert_unless_stalled(partial(switch_under_echoes, old, new))
+        switch_under_echoes(old, new)
     switch("ebpf")
     if features.find("fq").is_present:
         wait_until(lambda: backend(daemon)["modes"] == {"tx": "edt", "rx": "hold"})

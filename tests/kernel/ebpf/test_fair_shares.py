@@ -19,10 +19,10 @@ from testbed.namespaces import closed_loop
 from testbed.namespaces.closed_loop import Clients
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.thin_flows import Exchange, thin_flow
-from testbed.rates import about, assert_rates, assert_unless_stalled
+from testbed.rates import about, assert_rates
 from testbed.waiting import pause
 
-pytestmark = [pytest.mark.kernel("veth", "tbf", "bpf", "fq"), pytest.mark.serial, pytest.mark.emulable]
+pytestmark = [pytest.mark.kernel("veth", "tbf", "bpf", "fq"), pytest.mark.serial]
 
 TOTAL_BPS, LIMIT_BPS = 200 * M, 20 * M
 CROWD = [f"p{number}" for number in range(16)]
@@ -60,17 +60,13 @@ class Node:
 
     def assert_delays(self, exchanges, *, percent, below_s):
         service = self.rig.pod("service")
-
-        def check():
-            with contextlib.ExitStack() as stack:
-                flows = [
-                    stack.enter_context(thin_flow(self.rig.wire, service, service.address, exchange))
-                    for exchange in exchanges
-                ]
-                calls = [ask(3) for ask in flows]
-                assert max(call.result().percentile_s(percent) for call in calls) < below_s
-
-        assert_unless_stalled(check)
+        with contextlib.ExitStack() as stack:
+            flows = [
+                stack.enter_context(thin_flow(self.rig.wire, service, service.address, exchange))
+                for exchange in exchanges
+            ]
+            calls = [ask(3) for ask in flows]
+            assert max(call.result().percentile_s(percent) for call in calls) < below_s
 
 
 @pytest.fixture(scope="module")
@@ -142,10 +138,6 @@ def test_requests_whose_acks_ride_on_the_responses_are_slowed_and_not_dropped(no
     """The pod's device has no fq here, so its responses are held. A retransmission takes 200 ms."""
     clients = Clients(count=16, request_bytes=1000, response_bytes=5)
     limited = node.rig.pod("limited")
-
-    def check():
-        delays = closed_loop.start(clients, client=node.rig.wire, server=limited, seconds=2).result()
-        assert delays.percentile_s(99) < 0.02
-        assert 8 * len(delays.seconds) * clients.request_bytes / 2 < LIMIT_BPS
-
-    assert_unless_stalled(check)
+    delays = closed_loop.start(clients, client=node.rig.wire, server=limited, seconds=2).result()
+    assert delays.percentile_s(99) < 0.02
+    assert 8 * len(delays.seconds) * clients.request_bytes / 2 < LIMIT_BPS

@@ -291,7 +291,7 @@ def test_an_uplink_needs_no_ethernet_header(node, rig):
         wait_until(lambda: node.is_bounded("10.77.0.2"))
 
 
-@pytest.mark.needs_qemu
+@pytest.mark.real_clock
 @pytest.mark.parametrize("can_adopt", [True])
 def test_older_connections_are_adopted(node, rig):
     with (

@@ -177,7 +177,6 @@ def test_fq_delays_egress_and_held_acks_slow_ingress_inside_a_tunnel(datapath, n
 
 
 @pytest.mark.serial
-@pytest.mark.emulable
 @pytest.mark.kernel("fq", "tool:iperf3")
 def test_fast_download_does_not_starve_an_upload_at_a_low_limit(rig, datapath):
     add_fq(rig, rig.uplink)

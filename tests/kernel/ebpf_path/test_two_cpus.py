@@ -14,7 +14,11 @@ from testbed.bpf.simulation import FRAME, GSO
 from testbed.rates import assert_rates, at_most, shares
 
 CPUS = sorted(os.sched_getaffinity(0))[:2]
-pytestmark = [pytest.mark.serial, pytest.mark.skipif(len(CPUS) < 2, reason="this machine has one CPU")]
+pytestmark = [
+    pytest.mark.serial,
+    pytest.mark.real_clock,
+    pytest.mark.skipif(len(CPUS) < 2, reason="this machine has one CPU"),
+]
 
 TX = Direction.TX
 HORIZON_NS = 40 * MS

@@ -17,7 +17,7 @@ from testbed.bpf.windows import RunnablePrograms
 from testbed.namespaces.checked_download import checked_download
 from testbed.waiting import wait_until
 
-pytestmark = pytest.mark.needs_qemu
+pytestmark = pytest.mark.real_clock
 
 
 def raw_socket(namespace):

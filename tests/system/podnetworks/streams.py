@@ -29,6 +29,7 @@ class Streams(contextlib.ExitStack):
     def __init__(self, rig, peers):
         super().__init__()
         self._receivers, self._received = {}, Counter()
+        self._counting = threading.Lock()
         for name, peer in peers.items():
             near, far = self._connect(rig.node if name == HOST else rig.pod(name), peer)
             frame = udp_framing(len(_PAYLOAD), family=peer.family).frame
@@ -41,7 +42,13 @@ class Streams(contextlib.ExitStack):
         self.callback(stop.set)
 
     def counters(self):
-        return {name: self._received[name] for name in self._receivers}
+        """Also count what waits in the sockets. If the thread was late, it would else count in the next window."""
+        with self._counting:
+            for name, (end, frame_bytes) in self._receivers.items():
+                with contextlib.suppress(OSError):  # nothing more has arrived
+                    while end.recv(1):
+                        self._received[name] += frame_bytes
+            return {name: self._received[name] for name in self._receivers}
 
     def assert_each(self, bounds, *, within_s=15):
         expected = dict.fromkeys(self._receivers, bounds)
@@ -65,10 +72,8 @@ class Streams(contextlib.ExitStack):
 
     def _run(self, stop):
         while not stop.wait(_TICK_S):
-            for name, (end, frame_bytes) in self._receivers.items():
+            for end, _frame_bytes in self._receivers.values():
                 with contextlib.suppress(OSError):  # a queue is full
                     for _ in range(_PER_TICK):
                         end.send(_PAYLOAD)
-                with contextlib.suppress(OSError):  # nothing more has arrived
-                    while end.recv(1):
-                        self._received[name] += frame_bytes
+            self.counters()

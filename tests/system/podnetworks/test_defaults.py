@@ -20,7 +20,7 @@ from tests.system.lacking import AZURE_LINUX, environment_without
 from tests.system.podnetworks.installation import GUARANTEES_BPS, LIMIT_BPS, installed, limited
 from tests.system.podnetworks.streams import Streams
 
-pytestmark = [pytest.mark.serial, pytest.mark.emulable, pytest.mark.kernel("tool:iperf3")]
+pytestmark = [pytest.mark.serial, pytest.mark.kernel("tool:iperf3")]
 
 LIMITED = ("first", "second", "third", "fourth")
 """One pod for each peer."""

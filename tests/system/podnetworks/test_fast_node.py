@@ -17,14 +17,13 @@ from testbed.environment import is_virtual_time
 from testbed.namespaces.batch_jobs import Job, batch_jobs
 from testbed.namespaces.hop_line import add_line, network_for
 from testbed.namespaces.thin_flows import Exchange, thin_flow
-from testbed.rates import about, assert_rates, assert_unless_stalled, shares
+from testbed.rates import about, assert_rates, shares
 from testbed.waiting import pause, wait_until, wait_until_applied
 from tests.system.podnetworks.installation import M, installed
 
 pytestmark = [
     pytest.mark.kernel("veth", "bpf", "fq", "tbf", "netem"),
     pytest.mark.serial,
-    pytest.mark.emulable,
 ]
 
 FAST_BPS = 9800 * M
@@ -112,13 +111,9 @@ def test_datagrams_wait_for_an_ingress_limit(rig):
 
 def test_a_light_service_does_not_wait_beside_uploads_in_its_level_and_in_l2(rig):
     service = rig.pod("service")
-
-    def check():
+    with transferring(rig, ["neighbour", "batch"], Direction.TX):
+        pause(1)
         with thin_flow(
             rig.wire, service, service.address, Exchange(socket.SOCK_STREAM, 100, 1000, 0.011)
         ) as ask:
             assert ask(1).result().percentile_s(95) < 0.005
-
-    with transferring(rig, ["neighbour", "batch"], Direction.TX):
-        pause(1)
-        assert_unless_stalled(check)

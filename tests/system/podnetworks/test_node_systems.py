@@ -114,7 +114,6 @@ def test_a_workload_that_carries_a_tunnel_is_named_and_in_l0_is_not_charged(back
 
 
 @pytest.mark.serial
-@pytest.mark.emulable
 @pytest.mark.kernel("netkit", "tcx", "fq")
 @pytest.mark.parametrize("enters_pods", [False, True], ids=["default", "podNamespaces"])
 def test_on_netkit_egress_is_shaped_and_ingress_needs_the_pods_namespaces(tmp_path, enters_pods):
