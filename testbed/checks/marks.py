@@ -50,7 +50,11 @@ def arriving_bits(
         capture.settimeout(_TIMEOUT_S)
         listener.settimeout(_TIMEOUT_S)
         listener.bind(("", port))
-        sender.call(_send, family, (address, port), sent)
+        if isinstance(sender, HostPod):  # only a process can join its cgroup
+            sender.call(_send, family, (address, port), sent)
+        else:
+            with sender.entered():
+                _send(family, (address, port), sent)
         assert listener.recv(2 * len(_PAYLOAD)) == _PAYLOAD
         return _first_bits(capture)
 

@@ -30,23 +30,17 @@ M = 1_000_000
 TEXTS = ("10M", "1G", "0", "abc", "", "5k", "10m", "-1")
 
 
-def amounts() -> st.SearchStrategy[Amount | None]:
-    percent = st.integers(0, 100).map(Percent)
-    return st.none() | percent | st.integers(0, 2_000).map(lambda mbit: mbit * M)
-
-
-def per_direction(
-    amount_strategy: st.SearchStrategy[Amount | None],
-) -> st.SearchStrategy[PerDirection[Amount | None]]:
-    return st.builds(lambda tx, rx: PerDirection(tx=tx, rx=rx), amount_strategy, amount_strategy)
+AMOUNTS = st.none() | st.integers(0, 100).map(Percent) | st.integers(0, 2_000).map(lambda mbit: mbit * M)
+AMOUNT_PAIRS = st.builds(PerDirection, tx=AMOUNTS, rx=AMOUNTS)
+"""Built once, because hypothesis takes longer to validate a new strategy than to draw from it."""
 
 
 @st.composite
 def level_policies(draw: st.DrawFn) -> LevelPolicy:
     return LevelPolicy(
         enabled=draw(st.sampled_from((True, True, False, None))),
-        guarantee=draw(per_direction(amounts())),
-        ceiling=draw(per_direction(amounts())),
+        guarantee=draw(AMOUNT_PAIRS),
+        ceiling=draw(AMOUNT_PAIRS),
     )
 
 

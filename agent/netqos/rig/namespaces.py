@@ -183,7 +183,9 @@ class NamespaceHandle:
 
     def set_sysctls(self, values: Mapping[str, int | str]) -> None:
         """Set sysctls in the namespace, by path: for example `net/ipv4/ip_forward`."""
-        self.call(_write_sysctls, values)
+        with self.entered():
+            for name, value in values.items():
+                Path("/proc/sys", name).write_text(str(value), encoding="ascii")
 
     def pids(self) -> tuple[int, ...]:
         """Return the PIDs of all processes in the namespace."""
@@ -280,11 +282,6 @@ def _enter(descriptor: int) -> None:
     if _libc().setns(descriptor, _CLONE_NEWNET) != 0:
         code = ctypes.get_errno()
         raise OSError(code, f"setns: {os.strerror(code)}")
-
-
-def _write_sysctls(values: Mapping[str, int | str]) -> None:
-    for name, value in values.items():
-        Path("/proc/sys", name).write_text(str(value), encoding="ascii")
 
 
 def _pid_namespace() -> int:

@@ -157,7 +157,8 @@ def _build_bridge(site: Site, name: str, subnet: Subnet) -> None:
 def _make_bridge(site: Site, name: str, address: str) -> None:
     kind = "type bridge stp_state 0 forward_delay 0 mcast_snooping 0"
     batch(site.node, [f"link add {name} address {address} mtu {site.network.mtu} {kind}"])
-    site.node.call(_set_bridge_filter, is_on=site.network.filtered_bridge)
+    with site.node.entered():
+        _set_bridge_filter(is_on=site.network.filtered_bridge)
 
 
 def _set_bridge_filter(*, is_on: bool) -> None:
