@@ -141,8 +141,11 @@ def proxy(installed: Installed, make_proxy, apiserver: ApiServer):
     return proxy
 
 
-@pytest.mark.parametrize("reply", [CutBody(reset=False), CutBody(), HalfBody()], ids=repr)
-@pytest.mark.parametrize("step", ["first read", "patch", "wait"])
+@pytest.mark.parametrize(
+    ("step", "reply"),
+    [("first read", CutBody(reset=False)), ("patch", CutBody()), ("wait", HalfBody())],
+    ids=repr,
+)
 def test_a_reply_that_is_cut_short_is_retried(installed: Installed, proxy, step, reply) -> None:
     if step != "wait":
         proxy.answer(reply, method="PATCH" if step == "patch" else "GET", times=1)

@@ -68,7 +68,7 @@ def hand_over(cluster, helm, koordinator):
     cluster.run(helm, "install", "koordinator", koordinator, *flags)
 
 
-@pytest.mark.parametrize("installer", ["helm", "kubectl"])
+@pytest.mark.parametrize(("helm", "installer"), [("helm3", "helm"), ("helm4", "helm"), ("helm4", "kubectl")])
 def test_koordinator_first(cluster, helm, koordinator, installer):
     if installer == "helm":
         cluster.run(helm, "install", "koordinator", koordinator)

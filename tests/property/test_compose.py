@@ -12,7 +12,6 @@ from netqos.engine.pods.cache import PodCache
 from netqos.model.composed import EMPTY_LAST_GOOD, Composition, LastGood
 from netqos.model.ids import CgroupPath, IfName, PodUid
 from netqos.model.inputs import (
-    Amount,
     KubernetesQos,
     LevelPolicy,
     NamespaceRule,

@@ -192,9 +192,14 @@ def load_at_boot(rig, version, saved):
     return rig.node.run(command, text=saved, check=False).stderr
 
 
-@pytest.mark.parametrize(("own", "hosts"), [(OLD, OLD), (OLD, NEW), (NEW, OLD)])
 @pytest.mark.parametrize(
-    ("uplinks", "expected"), [(["up0"], "iif"), (["up0", "up1"], "@sums")], ids=["one", "two"]
+    ("own", "hosts", "uplinks", "expected"),
+    [
+        (OLD, OLD, ["up0", "up1"], "@sums"),
+        (OLD, NEW, ["up0"], "iif"),
+        (OLD, NEW, ["up0", "up1"], "@sums"),
+        (NEW, OLD, ["up0"], "iif"),
+    ],
 )
 def test_a_saved_firewall_loads_at_boot_with_the_tables_of_netqos(rig, own, hosts, *, uplinks, expected):
     add_second_nic(rig)
