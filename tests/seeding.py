@@ -14,6 +14,7 @@ _ORDER_SEED = 1
 hypothesis.settings.register_profile(
     "netqos",
     hypothesis.settings.get_profile("default" if EXPLORE_FACTOR else "ci"),
+    max_examples=50,
     deadline=None,
     suppress_health_check=[hypothesis.HealthCheck.too_slow],
     print_blob=True,

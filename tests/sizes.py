@@ -6,6 +6,8 @@ or `_CONTRACTS` and involves no release older than the newest. Any other test is
 
 from __future__ import annotations
 
+import itertools
+from collections import defaultdict
 from collections.abc import Generator
 from pathlib import Path
 
@@ -13,6 +15,7 @@ import pytest
 from hypothesis import is_hypothesis_test
 
 from testbed.environment import ROOT
+from tests.apiserver.fixtures import own_timeout
 from tests.compat.release import LATEST, Release
 
 MAIN_PATHS = {
@@ -68,7 +71,7 @@ def _suits_virtual_time(item: pytest.Function) -> bool:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_collection_modifyitems(items: list[pytest.Function]) -> Generator[None]:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]) -> Generator[None]:
     for item in items:  # before `-m` selects
         suite = suite_of(item.path)
         if suite in _NAMESPACE_FOLDERS:
@@ -95,4 +98,19 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> Generator[Non
         # The tests of a group run on one worker, and so share their servers and their module's fixtures.
         if not item.get_closest_marker("xdist_group"):
             item.add_marker(pytest.mark.xdist_group(group))
-    return (yield)
+    result = yield
+    if hasattr(config, "workerinput"):
+        _start_long_groups_first(items)
+    return result
+
+
+def _start_long_groups_first(items: list[pytest.Function]) -> None:
+    """Order the groups by their longest time limit and then by size, so that no worker ends long after the others."""
+    groups = defaultdict(list)
+    for item in items:
+        marker = item.get_closest_marker("xdist_group")
+        groups[marker.args[0] if marker else item.nodeid].append(item)
+    ordered = sorted(
+        groups.values(), key=lambda group: (max(map(own_timeout, group)), len(group)), reverse=True
+    )
+    items[:] = itertools.chain(*ordered)

@@ -29,7 +29,7 @@ def pytest_configure(config: pytest.Config) -> None:
     """Save CPU time in Go programs while workers share the cores."""
     if hasattr(config, "workerinput"):
         os.environ.setdefault("GOMAXPROCS", "1")  # spare threads spin looking for work
-        os.environ.setdefault("GOGC", "300")  # a third as many garbage collections
+        os.environ.setdefault("GOGC", "200")  # half as many garbage collections
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -22,7 +22,7 @@ from netqos.rig.traffic import Datagrams, UdpFlood
 from testbed.namespaces.ruleset import without_flows
 from testbed.waiting import eventually, wait_until
 
-pytestmark = [pytest.mark.kernel("htb", "nft"), pytest.mark.real_start]
+pytestmark = pytest.mark.kernel("htb", "nft")
 
 M = 1_000_000
 
@@ -89,6 +89,7 @@ def netqosd(rig: Rig, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.CompletedProcess(arguments, process.returncode, stdout.decode(), stderr.decode())
 
 
+@pytest.mark.real_start
 def test_the_node_is_shaped_and_the_files_are_written(rig: Rig, daemon: Daemon) -> None:
     status = daemon.client.get("/v1/status")
     tx, rx = status["directions"]["tx"], status["directions"]["rx"]
@@ -143,6 +144,7 @@ def test_total_raised_during_host_traffic_applies_once_the_traffic_stops(rig: Ri
     assert eventually(lambda: "class htb 4e52:1 root rate 300Mbit ceil 300Mbit" in classes(rig, IFB))
 
 
+@pytest.mark.real_start
 def test_shaping_survives_a_stop_and_a_kill_and_the_next_start_writes_nothing(
     rig: Rig, daemon: Daemon
 ) -> None:
@@ -272,6 +274,7 @@ def test_configuration_applied_just_before_a_kill_is_persisted(rig: Rig, daemon_
     assert classes(rig) == ""
 
 
+@pytest.mark.real_start
 def test_invalid_file_without_saved_state_exits_5_and_changes_nothing(rig: Rig, tmp_path: Path) -> None:
     daemon = Daemon(rig, document(rig), folder=tmp_path)
     daemon.paths.config.write_text("workloads: 7\nnods: {}\n")
@@ -300,6 +303,7 @@ def test_deleted_kernel_objects_are_repaired(rig: Rig, daemon: Daemon) -> None:
         assert (classes(rig), table(rig)) == before
 
 
+@pytest.mark.real_start
 def test_restore_on_exit_restores_the_original_state(rig: Rig) -> None:
     before = rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout
     daemon = Daemon(rig, document(rig, onExit="restore"))
@@ -335,6 +339,7 @@ def test_dry_run_prints_the_plan_and_changes_nothing(rig: Rig) -> None:
     assert "4e51" not in rig.node.run(["tc", "qdisc", "show", "dev", rig.uplink]).stdout
 
 
+@pytest.mark.real_start
 def test_once_applies_the_plan_and_exits(rig: Rig) -> None:
     done = netqosd(rig, "--once")
     assert (done.returncode, done.stderr) == (0, "")

@@ -56,16 +56,14 @@ def node(request: pytest.FixtureRequest) -> Iterator[Node]:
         pytest.skip(str(problem))
 
 
-def enforced(
-    names: Collection[str] = tuple(CASES), *, also_on_host: bool = True, without: str = ""
-) -> pytest.MarkDecorator:
+def enforced(names: Collection[str] = tuple(CASES), *, without: str = "") -> pytest.MarkDecorator:
     """Parametrize over these networks and every direction in which their levels are enforced."""
     pairs = [
         pytest.param(name, direction, marks=needs(name), id=f"{name}-{direction.value}")
         for name, case in CASES.items()
         if name in names
         for direction in DIRECTIONS
-        if case.is_enforced(direction) and (also_on_host or not case.on_host)
+        if case.is_enforced(direction)
     ]
     pairs = [pair for pair in pairs if pair.id != without]
     return pytest.mark.parametrize(("node", "direction"), pairs, indirect=["node"], scope="module")
@@ -136,18 +134,22 @@ def bulk(node: Node, direction: Direction) -> tuple[dict[tuple[str, str], int], 
     return {key: counted[key] for key in expected}, dict(expected)
 
 
-@enforced(also_on_host=False)
-def test_node_local_traffic_is_neither_counted_nor_shaped(node: Node, direction: Direction) -> None:
+@networks(
+    *(name for name, case in CASES.items() if not case.on_host and any(map(case.is_enforced, DIRECTIONS)))
+)
+def test_node_local_traffic_is_neither_counted_nor_shaped(node: Node) -> None:
     """A busy machine can slow any transfer down, but no shaped one reaches twice the total."""
-    longest_s = LOCAL_BYTES * 8 / TOTAL_BPS[direction] / 2
-    before = node.quiet(direction)
+    directions = list(filter(node.case.is_enforced, DIRECTIONS))
+    longest_s = LOCAL_BYTES * 8 / max(TOTAL_BPS[direction] for direction in directions) / 2
+    before = {direction: node.quiet(direction) for direction in directions}
     for first_pod, other in itertools.pairwise([*PODS, next(iter(PODS))]):
         for path in between(node.rig, first_pod, other):
             assert eventually(lambda path=path: transfer(path, LOCAL_BYTES) < longest_s), path.name
-    counted = deltas(before, node.sent(direction))
-    for pod in PODS:
-        for device, leaf in node.leaves(pod, direction).items():
-            assert counted[device, leaf] < 0.02 * LOCAL_BYTES
+    for direction in directions:
+        counted = deltas(before[direction], node.sent(direction))
+        for pod in PODS:
+            for device, leaf in node.leaves(pod, direction).items():
+                assert counted[device, leaf] < 0.02 * LOCAL_BYTES
 
 
 @pytest.mark.serial
