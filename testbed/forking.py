@@ -7,6 +7,9 @@ A command line usually has wrappers before the Python program, which give it nam
 The wrappers still run, but they start a shell, the *template*. The forked process copies its state from /proc, and
 then runs the module. So a forked program has the pid, the signals and the exit code of a real one. It differs in its
 /proc/PID/cmdline and environ, its memory, and in that it does not run Python's start and shutdown.
+
+Only what `_copy_state` names is copied. A test whose wrappers change anything else, such as the umask, the scheduling
+policy or the pid namespace, needs the marker `real_start`.
 """
 
 from __future__ import annotations
@@ -98,6 +101,8 @@ def fork(command: Sequence[str], output: Output, environment: Mapping[str, str])
         return None
     split = command.index(sys.executable)
     wrappers, arguments = command[:split], command[split + 1 :]
+    if arguments[0] not in {"-m", "-c"}:
+        return None
     stopping_shell = ["sh", "-c", "echo; kill -STOP $$"]
     with subprocess.Popen([*wrappers, *stopping_shell], stdout=subprocess.PIPE, env=environment) as template:
         try:

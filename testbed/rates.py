@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import math
 import time
@@ -14,6 +15,7 @@ from netqos.rig.analysis import Series
 from netqos.rig.meter import Meter
 from netqos.rig.readings import TimedReader
 from netqos.rig.stalls import Stall, StallWitness, is_disturbed
+from testbed.environment import is_virtual_time
 
 STALLED = "the machine stalled"
 """The start of the reason of every skip that a stall caused."""
@@ -79,7 +81,8 @@ def assert_rates(
     while time.monotonic() < end_s and _problems(_record(source, 1, window_s), (), settled, window_s):
         pass
     for _ in range(2):
-        with StallWitness() as witness:
+        # Virtual time does not stall.
+        with contextlib.nullcontext(StallWitness()) if is_virtual_time() else StallWitness() as witness:
             time.sleep(settle_s)
             series = _record(source, windows, window_s, during)
         if judge(series, witness.stalls, expected, window_s=window_s):

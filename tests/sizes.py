@@ -34,6 +34,16 @@ MAIN_PATHS = {
 _CONTRACTS = ("tests/kernel/test_tc_contract.py", "tests/kernel/ebpf/test_contract.py", "tests/compat/")
 """The contract tests of the real backends, and the tests of the released interfaces."""
 
+_LACKED_IN_VIRTUAL_TIME = {
+    "flowtable",
+    "ip-vs",
+    "ip6tables-legacy",
+    "iptables-legacy",
+    "openvswitch",
+    "xt-classify",
+}
+"""The features that testbed/vm/uml.config leaves out. A test that needs one would be skipped there."""
+
 _NAMESPACE_FOLDERS = ("kernel", "system")
 _EXTENDED_FOLDERS = ("cluster", "kube", "monitoring", "node")
 _PROGRAM_FOLDERS = ("compat", "packaging", "release")
@@ -64,7 +74,8 @@ def _suits_virtual_time(item: pytest.Function) -> bool:
     """
     markers = {marker.name for marker in item.iter_markers()}
     features = {feature for marker in item.iter_markers("kernel") for feature in marker.args}
-    if "apiserver_programs" in item.fixturenames or "real_clock" in markers:
+    has_servers = "apiserver_programs" in item.fixturenames or suite_of(item.path) == "node"
+    if has_servers or "real_clock" in markers or features & _LACKED_IN_VIRTUAL_TIME:
         return False
     measures = {"kernel", "serial", "extended"} <= markers
     return measures or not features.isdisjoint({"fq", "fq_codel", "virtual-time"})

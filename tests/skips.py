@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from testbed.environment import IN_CI
+from testbed.environment import IN_CI, is_virtual_time
 from testbed.features import find
 from testbed.rates import STALLED
 
@@ -18,7 +18,8 @@ _verified_reasons: set[str] = set()
 def _require(*features: str) -> None:
     for finding in map(find, features):
         if not finding.is_present:
-            if finding.is_conclusive:
+            # No other stage runs a test of virtual time, so a skip there is not excused.
+            if finding.is_conclusive and not is_virtual_time():
                 _verified_reasons.add(finding.reason)
             pytest.skip(finding.reason)
 

@@ -17,5 +17,10 @@ jobs:
         with:
           fetch-depth: 0 # the compatibility tests run the released commits
           persist-credentials: false
+      - if: matrix.stage == 'virtual-time'
+        uses: actions/cache/restore@v4
+        with:
+          path: ~/.cache/netqos/uml
+          key: uml-${{ hashFiles('testbed/vm/uml.config', 'testbed/vm/uml_build.py') }}
       - run: .ci/prepare-runner
       - run: .ci/in-debian ./dev test --extended ${{ matrix.stage }}

@@ -157,6 +157,7 @@ async def test_an_event_storm_is_no_drift_and_lost_events_force_a_full_read(
 
 
 @pytest.mark.serial
+@pytest.mark.real_clock
 def test_the_daemon_repairs_each_kind_of_drift_within_a_second() -> None:
     """One daemon repairs them all. Each affects a different object, so no repair is deferred."""
     with Rig(pods=("web", "batch")) as rig:

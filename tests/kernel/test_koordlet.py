@@ -52,7 +52,6 @@ def enforcers(daemon: Daemon) -> tuple[list[str], list[str]]:
 
 @pytest.mark.serial
 @pytest.mark.parametrize("program", ["iptables-nft", LEGACY])
-@pytest.mark.real_clock  # that kernel lacks iptables
 def test_classify_rules_raise_an_error_until_they_are_deleted(rig: Rig, daemon: Daemon, program: str) -> None:
     daemon.start()
     assert (conflicts(daemon), enforcers(daemon)) == ([], (["tc"], ["tc"]))

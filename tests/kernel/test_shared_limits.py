@@ -176,9 +176,11 @@ def test_a_light_pod_does_not_wait_behind_a_greedy_one(node, is_download):
     """The greedy pod's own packets wait 20 ms with tc, and 100 ms with ebpf."""
     node.apply()
     light = node.rig.pod("ci1")
-    with node.sending(["ci0"], is_download=is_download, streams=8):
-        with thin_flow(node.rig.wire, light, light.address, HEARTBEAT) as ask:
-            assert ask(3).result().percentile_s(90) < 0.005
+    with (
+        node.sending(["ci0"], is_download=is_download, streams=8),
+        thin_flow(node.rig.wire, light, light.address, HEARTBEAT) as ask,
+    ):
+        assert ask(3).result().percentile_s(90) < 0.005
 
 
 def test_a_flood_leaves_the_other_pod_its_share(node):

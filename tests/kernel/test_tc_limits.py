@@ -77,7 +77,7 @@ async def test_the_limit_applies_in_the_first_fifth_of_a_second(total_bps, first
         traffic.udp("bulk", Datagrams(rate_bps=100 * M)).start()
         wait_until(lambda: node.sent_bytes()[minor])
         pause(0.1)
-        # A stall cannot add to the bytes since the start, which include the class's first burst.
+        # The bytes since the start include the class's first burst.
         assert node.sent_bytes()[minor] < 10 * M / 8 * (time.monotonic() - began_s) + first_burst_bytes
         expected = {minor: about(10 * M, burst_bytes=FRAMES_BYTES)}
         assert_rates(node.sent_bytes, expected, settle_s=0, window_s=0.2)

@@ -93,6 +93,7 @@ def follow(devices: Sequence[int], total_bps: int) -> list[Tree]:
 
 
 @pytest.mark.parametrize("uplink", ["nic0", pytest.param("mac0", marks=pytest.mark.kernel("macvlan"))])
+@pytest.mark.real_clock
 def test_the_total_follows_the_speed_while_pods_flood(uplink: str) -> None:
     with Rig(pods=tuple(PODS)) as rig, linked(rig, uplink) as nic, shaped(rig, uplink) as daemon:
         with rig.node.entered():

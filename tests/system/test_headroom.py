@@ -239,8 +239,7 @@ def test_a_service_does_not_wait_from_a_jobs_third_burst_on_and_no_headroom_coun
             ask(120)
             wait_until(lambda: ingress(daemon)["headroom_bps"] == 0)
             assert withholds(rig)
-            # A stall can cut the steady download into bursts, which keep the headroom.
-            pause(0.5)  # so that a repeat counts as a new load
+            pause(0.5)  # so that the steady download counts as a new load
             with downloading(rig, Job(1)):
                 wait_until(lambda: not withholds(rig), timeout_s=5)
 

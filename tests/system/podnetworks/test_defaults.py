@@ -54,7 +54,7 @@ CASES = {name: Case(name) for name in POD_NETWORKS} | {
         withheld=("PERFMON",),
         warnings=("backend-fallback", "source-not-verified", "no-socket-cgroup"),
     ),
-    # ebpf's guarantees need fq. Where the kernel lacks it, these run under Debian's.
+    # ebpf's guarantees need fq.
     **{f"{name}-fq": Case(name, needs=("fq",)) for name in POD_NETWORKS if name.startswith("cilium")},
 }
 

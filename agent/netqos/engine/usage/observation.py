@@ -2,7 +2,7 @@
 
 A pod's device also counts traffic within the node, so the levels' rates are scaled down to what the uplinks carried.
 Uplink traffic that no pod's device explains is the host's. Until the list of pods has arrived, that would be all of
-it, so nobody is blamed for a full link in that time.
+it, so the traffic of that time is given to nobody.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from netqos.engine.usage.crowding import namespace_of
 from netqos.engine.usage.full_time import FULL_FRACTION, HOST, User
 from netqos.engine.usage.record import Key
 from netqos.model.desired import DesiredPod, DesiredState
-from netqos.model.ids import PodUid
+from netqos.model.ids import WORKLOAD_PREFIX, PodUid
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 
 SHORT_INTERVAL_S = 0.02
@@ -128,9 +128,14 @@ def load(
     return max((8 * count / (total_bps * seconds) for count, total_bps in carried if total_bps), default=None)
 
 
+def awaits_pods(desired: DesiredState) -> bool:
+    """Check whether the node's pods are still unknown, both from the API server and from the checkpoint."""
+    return not desired.complete and all(pod.uid.startswith(WORKLOAD_PREFIX) for pod in desired.pods)
+
+
 def user_bytes(desired: DesiredState, direction: Direction, moved: Moved) -> dict[User, int]:
-    """Divide the uplinks' bytes among the pods and the host. The result is empty if the pods are not all known."""
-    if moved.pods is None or not desired.complete:
+    """Divide the uplinks' bytes among the pods and the host. The result is empty if the pods are not measured."""
+    if moved.pods is None or awaits_pods(desired):
         return {}
     link_bytes = sum(moved.uplinks.values())
     by_pod = {User(namespace_of(pod), pod.level, pod.uid): count for pod, count in _pod_bytes(desired, moved)}
@@ -191,14 +196,14 @@ def _link_use(
         sent_bytes=_add(use.sent_bytes, level_bytes),
         total_known_s=use.total_known_s + elapsed_s if has_total else use.total_known_s,
         full_s=use.full_s + elapsed_s if is_full else use.full_s,
-        full_bytes=_add(use.full_bytes, level_bytes) if is_full and desired.complete else use.full_bytes,
+        full_bytes=_add(use.full_bytes, level_bytes) if is_full else use.full_bytes,
         idle_s=0 if could_hold_a_burst else use.idle_s + elapsed_s,
     )
 
 
 def _level_bytes(desired: DesiredState, direction: Direction, moved: Moved) -> PerLevel[int]:
     """Divide the uplinks' bytes among the levels."""
-    if moved.pods is None:
+    if moved.pods is None or awaits_pods(desired):
         return _ZEROS
     link_bytes = sum(moved.uplinks.values())
     by_level = dict.fromkeys(Level, 0)

@@ -141,7 +141,7 @@ class LinkBytes:
         """Return the host, unless the bytes that no counter explains may be a pod's."""
         desired = self._desired
         has_pods = any(pod.addresses for pod in desired.pods)
-        if not desired.complete or (has_pods and not has_counters):
+        if observation.awaits_pods(desired) or (has_pods and not has_counters):
             return _UNKNOWN
         if sources.reconciler.mode.is_observing:
             return User(HOST_NAME, observation.host_level(desired, direction))

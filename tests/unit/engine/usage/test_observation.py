@@ -39,6 +39,14 @@ def test_the_hosts_downloads_count_in_their_level():
     assert (links.tx.rates_bps, links.rx.rates_bps) == (PerLevel(8 * M, 0, 0), PerLevel(0, 8 * M, 0))
 
 
+@pytest.mark.parametrize(
+    ("pods", "counted_bytes"), [((), 0), (node().pods, 12 * M)], ids=["unknown", "known"]
+)
+def test_while_a_source_is_missing_the_levels_get_bytes_only_if_the_pods_are_known(pods, counted_bytes):
+    link = observe(replace(node(), complete=False, pods=pods), (96, 0, 96)).links.tx
+    assert (link.full_s, sum(link.full_bytes), sum(link.sent_bytes)) == (1, counted_bytes, counted_bytes)
+
+
 def test_only_the_time_above_the_current_limit_counts():
     state = observe(node(), *((50, 0, mbps) for mbps in (0, 9.6, 32, 16, 10)))
     assert state.excesses[BATCH] == Excess(10 * M, 2, 32 * M)

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from netqos.backend import LeafCounters
-from netqos.engine.usage.accounts import IDLE_S, MAX_ACCOUNTS, PROTECTED_S
+from netqos.engine.usage.accounts import IDLE_S, MAX_ACCOUNTS, PROTECTED_S, UNKNOWN
 from netqos.engine.usage.attribution import WAIT_S
 from netqos.host.network.pod_traffic import DeviceReading
 from netqos.model.counter_rate import Rate
@@ -114,6 +114,14 @@ async def node():
     await node.second()
     await node.second()
     return node
+
+
+async def test_the_bytes_before_the_first_list_of_pods_are_not_the_hosts():
+    node = Node()
+    node.desired, node.counters = replace(node.desired, complete=False), {}
+    await node.second()
+    await node.second(2 * MB)
+    assert await node.settled() == {f"{UNKNOWN} L0": 2 * MB}
 
 
 async def test_a_job_gets_its_first_and_last_bytes_although_no_counter_showed_them(node):
