@@ -63,7 +63,13 @@ def run_in(folder: Path, kernel: Path, command: Sequence[str], *, output: Binary
 def _boot(kernel: Path, folder: Path) -> subprocess.Popen[bytes]:
     with (folder / "log").open("wb") as log:
         return subprocess.Popen(
-            [*guest.DIES_WITH_PARENT, str(kernel), f"mem={MEMORY_BYTES}", *_KERNEL_OPTIONS.split()],
+            [
+                *guest.DIES_WITH_PARENT,
+                *_on_one_cpu(),
+                str(kernel),
+                f"mem={MEMORY_BYTES}",
+                *_KERNEL_OPTIONS.split(),
+            ],
             cwd=folder,
             env={**os.environ, "TMPDIR": str(_memory_folder(folder))},
             stdin=subprocess.DEVNULL,
@@ -71,6 +77,17 @@ def _boot(kernel: Path, folder: Path) -> subprocess.Popen[bytes]:
             stderr=log,
             start_new_session=True,  # the kernel signals its whole process group when it ends
         )
+
+
+def _on_one_cpu() -> list[str]:
+    """Give each of a stage's numbered guests a CPU of its own, which saves a fifth of its time.
+
+    The guest's kernel and programs take turns as processes of the host, and waking one on another CPU is slow.
+    """
+    if "NETQOS_GUEST_NUMBER" not in os.environ:
+        return []
+    cpus = sorted(os.sched_getaffinity(0))
+    return ["taskset", "--cpu-list", str(cpus[int(os.environ["NETQOS_GUEST_NUMBER"])])]
 
 
 def _memory_folder(fallback: Path) -> Path:
