@@ -47,6 +47,7 @@ def arrived(rig):
 
 @pytest.mark.serial
 @pytest.mark.parametrize("family", ["address", "address6"])
+@pytest.mark.real_clock  # a handshake takes no virtual time
 def test_a_probe_is_a_syn_and_a_rst_and_leaves_no_connection(rig, family):
     peer = Peer(getattr(rig.wire, family), AGENT_PORT)
     on_arrival(rig, f"tcp dport {AGENT_PORT} counter")

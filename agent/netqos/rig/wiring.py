@@ -225,10 +225,12 @@ def _attach_bridged(pod: PodSite) -> None:
     mtu = pod.network.mtu
     subnet = pod_subnet(pod.network)
     create_veth(End(pod.site.node, link, pod.near_mac), End(pod.pod, "eth0", pod.far_mac))
-    batch(pod.site.node, [f"link set {link} mtu {mtu} master {bridge}", f"link set {link} up"])
+    batch(pod.site.node, [f"link set {link} mtu {mtu} up"])
     addresses = [f"{address}/{subnet.length(6 if ':' in address else 4)}" for address in pod.addresses]
     gateways = [default_via(subnet.host(gateway, family)) for family in pod.network.families]
     batch(pod.pod, [f"link set eth0 mtu {mtu}", *up_with("eth0", addresses), *gateways])
+    # A first port without a carrier would take the bridge's away, and the kernel restores that up to a second late.
+    batch(pod.site.node, [f"link set {link} master {bridge}"])
 
 
 def _attach_subinterface(pod: PodSite) -> None:
