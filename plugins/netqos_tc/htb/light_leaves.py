@@ -25,7 +25,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from statistics import fmean
 from typing import Final, NamedTuple
@@ -103,6 +103,14 @@ class History:
     light_rates: Mapping[int, float] = field(default_factory=dict)
     shortfalls: Mapping[int, float] = field(default_factory=dict)
     paused_at_s: Mapping[int, float] = field(default_factory=dict)
+
+    def without_deleted_leaves(self, tree: Hierarchy) -> History:
+        """Drop the claims of the leaves that `tree` no longer has. A pod can end at any time between two intervals."""
+        return replace(
+            self,
+            light_rates={leaf: rate for leaf, rate in self.light_rates.items() if leaf in tree.ancestors},
+            shortfalls={leaf: rate for leaf, rate in self.shortfalls.items() if leaf in tree.ancestors},
+        )
 
 
 def step(

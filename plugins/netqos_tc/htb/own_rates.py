@@ -82,6 +82,8 @@ class _Request(NamedTuple):
 
 def grant(tree: Hierarchy, history: History, applied: Mapping[int, ClassSpec]) -> dict[int, ClassSpec]:
     """Return the classes of the leaves that get an own rate. `applied` has those that have one now."""
+    history = history.without_deleted_leaves(tree)
+
     # 1. Each leaf with an own rate can overshoot its burst by a packet, so a level admits only so many.
     light_rates = _admit_light_leaves(tree, history, applied.keys())
 

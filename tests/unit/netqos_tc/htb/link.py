@@ -33,6 +33,10 @@ class Link:
             if bps
         }
         self._history = light_leaves.step(self._history, self.tree, traffic, now_s=self._now_s, interval_s=1)
+        return self.grant()
+
+    def grant(self):
+        """Return the own rates for the latest traffic. A change of the teams' parts asks for them between two seconds."""
         self.granted = own_rates.grant(self.tree, self._history, self.granted)
         return {leaf - FIRST: 8 * spec.rate for leaf, spec in self.granted.items()}
 

@@ -24,6 +24,19 @@ def test_a_service_gets_twice_its_rate_and_a_burst_of_several_messages(jobs):
     assert link.burst_bytes(0) > 100_000
 
 
+@pytest.mark.parametrize(
+    ("ended", "rate_bps"), [(PLAIN, M), (replace(PLAIN, limit_bps=90 * M), 75 * M)], ids=["light", "limited"]
+)
+def test_a_pod_that_has_ended_since_the_latest_second_gets_no_rate_and_the_service_keeps_its_own(
+    ended, rate_bps
+):
+    link = Link([PLAIN, PLAIN, ended])
+    before = link.second([M, 120 * M, rate_bps])
+    assert before.keys() == {0, 2}
+    link.tree = Link([PLAIN, PLAIN]).tree
+    assert link.grant().keys() == {0}
+
+
 def test_a_rare_message_fits_the_burst():
     link = Link([PLAIN] * 3)
     link.second([100_000, 100 * M, 100 * M])
