@@ -9,7 +9,7 @@ from tests.cluster.expander.zones import Zones
 from tests.compat.release import BEFORE_RESERVED_PODS, LATEST, each_of
 from tests.compat.released_controller import EmptyPlane, UpgradedReplica, install_release
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.extended, pytest.mark.timeout(300)]
 
 RELEASED, CURRENT = 0, 1
 

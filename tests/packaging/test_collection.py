@@ -12,7 +12,7 @@ from testbed.environment import ROOT
 from tests.compat.release import LATEST, RELEASES, each_of
 from tests.sizes import MAIN_PATHS
 
-pytestmark = [pytest.mark.xdist_group("collection"), pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.extended, pytest.mark.xdist_group("collection"), pytest.mark.timeout(300)]
 
 _RUN_BY_ANOTHER_TEST = "tests/data/police/tests/test_police.py"
 """The test of an example backend, which test_backend_examples.py installs and runs."""

@@ -4,6 +4,8 @@ import pytest
 
 from tests.packaging.suites import run_module, run_suite
 
+pytestmark = pytest.mark.extended
+
 SUITE = """
 import pathlib, pytest
 

@@ -2,7 +2,11 @@
 
 import re
 
+import pytest
+
 from tests.packaging.suites import run_suite
+
+pytestmark = pytest.mark.extended
 
 SUITE = """
 import pytest

@@ -216,6 +216,7 @@ def test_helm_and_the_agent_reject_the_same_values_of_every_key(upstream_program
         assert settings_in(text) == settings_of(config), text
 
 
+@pytest.mark.extended
 def test_helm_and_the_backends_reject_the_same_options(upstream_programs, tmp_path):
     configs = [{"backendOptions": fill(*pair)} for pair in product(listed(OPTION_PLACES), OPTION_VALUES)]
     expect_same_verdicts(configs, parse_and_validate, upstream_programs, tmp_path)
