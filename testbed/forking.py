@@ -203,7 +203,7 @@ def _copy_state(pid: int) -> None:
     os.environb.update(_variables(pid))
     for limit in (resource.RLIMIT_NOFILE, resource.RLIMIT_MEMLOCK, resource.RLIMIT_RTPRIO):
         resource.setrlimit(limit, resource.prlimit(pid, limit))
-    if (cgroup := _cgroup(template)) != _cgroup(_SELF):
+    if (cgroup := cgroup_of(pid)) != cgroup_of(os.getpid()):
         (cgroup_tree() / cgroup / "cgroup.procs").write_text(str(os.getpid()), encoding="ascii")
     for name in _NAMESPACES:
         if not (template / "ns" / name).samefile(_SELF / "ns" / name):
@@ -220,9 +220,9 @@ def _status(process: Path, names: Sequence[str]) -> dict[str, str]:
     return {name: value.strip() for name, value in fields if name in names}
 
 
-def _cgroup(process: Path) -> str:
-    """Return the path in the v2 tree, without its leading slash."""
-    return (process / "cgroup").read_text(encoding="utf-8").partition("0::/")[2].strip()
+def cgroup_of(pid: int) -> str:
+    """Return a process's path in the v2 tree, without its leading slash."""
+    return Path(f"/proc/{pid}/cgroup").read_text(encoding="utf-8").partition("0::/")[2].strip()
 
 
 def _limit_capabilities(status: dict[str, str]) -> None:
