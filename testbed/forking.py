@@ -35,6 +35,8 @@ _READ_AT_START = (b"PYTHON", b"LD_", b"LC_", b"LANG")
 """Only a real start obeys the variables with these prefixes."""
 _FIRST_VARIABLES = frozenset(os.environb.items())
 _SELF = Path("/proc/self")
+_OWN_NETWORK = Path("/proc/thread-self/ns/net")
+_FIRST_NETWORK = _OWN_NETWORK.readlink()
 _NAMESPACES = ("cgroup", "uts", "net", "mnt")
 _NOT_COPIED = ("Uid", "Gid", "NoNewPrivs", "Seccomp", "Cpus_allowed")
 """A template that differs in these fields of /proc/PID/status needs a real start."""
@@ -97,7 +99,8 @@ def fork(command: Sequence[str], output: Output, environment: Mapping[str, str])
 
     Return None if the command has another form, or needs a real start.
     """
-    if sys.executable not in command:
+    # A server that started inside a rig's namespace would be killed with that rig.
+    if sys.executable not in command or _OWN_NETWORK.readlink() != _FIRST_NETWORK:
         return None
     split = command.index(sys.executable)
     wrappers, arguments = command[:split], command[split + 1 :]

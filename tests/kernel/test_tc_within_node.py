@@ -135,6 +135,7 @@ def exchange(address, port, *, is_sender):
 @pytest.mark.serial
 @pytest.mark.kernel("nft-tproxy")
 @pytest.mark.parametrize("direction", Direction)
+@pytest.mark.real_clock  # its upload stops the virtual clock
 async def test_a_limit_covers_a_transparent_proxy_on_the_node(direction):
     with shaped_node("web", network=Network(families=(4,))) as node, contextlib.ExitStack() as stack:
         rig, web = node.rig, node.rig.pod("web")

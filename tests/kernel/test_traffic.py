@@ -94,6 +94,7 @@ def test_a_flood_goes_in_either_direction_and_is_counted_where_it_arrives() -> N
 
 
 @pytest.mark.serial
+@pytest.mark.real_clock  # in virtual time, the flow keeps no standing queue
 def test_an_echo_probe_waits_in_the_queue_of_its_own_workload_only() -> None:
     with Rig(pods=tuple(LEVELS)) as rig:
         install_static(rig, LEVELS, total_bps=TOTAL_BPS, bands=BANDS)
