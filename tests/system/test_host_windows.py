@@ -134,9 +134,9 @@ def test_the_windows_are_unavailable_if_no_device_takes_the_programs():
     with host_node(hook="clsact", levels={"service": Level.L1}) as (rig, daemon):
         rig.node.run(["tc", "qdisc", "add", "dev", rig.uplink, "ingress"])
         daemon.start(timeout_s=120)
-        wait_until(lambda: daemon.client.get("/v1/node")["window_problems"])
+        # The first problem may be that the backend has not applied its plan yet.
+        wait_until(lambda: "no clsact qdisc" in str(daemon.client.get("/v1/node")["window_problems"]))
         (problem,) = daemon.client.get("/v1/node")["window_problems"]
-        assert "no clsact qdisc" in problem
         windows = daemon.client.get("/v1/status")["receive_windows"]
         assert (windows["state"], windows["reason"]) == ("unavailable", problem)
 

@@ -82,9 +82,10 @@ def test_520_pods_get_their_programs_under_the_soft_limit_of_containerd(rig):
 
 def test_under_a_low_hard_limit_some_pods_go_without_and_the_daemon_says_so(rig):
     daemon = daemon_with_open_files(rig, "400:400", 200)
-    wait_until(lambda: daemon.check() or daemon.client.get("/v1/node")["window_problems"])
+    wait_until(
+        lambda: daemon.check() or "only 400 files" in str(daemon.client.get("/v1/node")["window_problems"])
+    )
     (problem,) = daemon.client.get("/v1/node")["window_problems"]
-    assert "only 400 files" in problem
     assert [line["problem"] for line in logged(daemon, "programs-not-attached")] == [problem]
     assert windows(daemon)["state"] != "active" or problem in windows(daemon)["reason"]
     assert 0 < link_count(daemon) < 200
