@@ -18,7 +18,7 @@ LEVELS = {"service": Level.L1, "job": Level.L2}
 @pytest.mark.parametrize(
     ("mode", "backend", "key"),
     [
-        ("observe", "tc", "rx"),
+        pytest.param("observe", "tc", "rx", marks=pytest.mark.real_clock),  # nothing limits its traffic
         ("enforce", "tc", "rx"),
         ("enforce", "tc", "tx"),
         pytest.param("enforce", "ebpf", "rx", marks=pytest.mark.kernel("bpf")),
