@@ -30,6 +30,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from netqos.rig.node import cgroup_tree
+from testbed.namespaces.cgroup_sockets import cgroup_of
 
 _READ_AT_START = (b"PYTHON", b"LD_", b"LC_", b"LANG")
 """Only a real start obeys the variables with these prefixes."""
@@ -221,11 +222,6 @@ def _copy_state(pid: int) -> None:
 def _status(process: Path, names: Sequence[str]) -> dict[str, str]:
     fields = (line.split(":", 1) for line in (process / "status").read_text(encoding="utf-8").splitlines())
     return {name: value.strip() for name, value in fields if name in names}
-
-
-def cgroup_of(pid: int) -> str:
-    """Return a process's path in the v2 tree, without its leading slash."""
-    return Path(f"/proc/{pid}/cgroup").read_text(encoding="utf-8").partition("0::/")[2].strip()
 
 
 def _limit_capabilities(status: dict[str, str]) -> None:

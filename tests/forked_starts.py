@@ -16,7 +16,8 @@ from netqos.rig.namespaces import owned_name
 from netqos.rig.node import cgroup_tree, remove_cgroup
 from netqos.rig.processes import tool_environment
 from testbed.cluster import controllers
-from testbed.forking import Output, cgroup_of, fork, run
+from testbed.forking import Output, fork, run
+from testbed.namespaces.cgroup_sockets import cgroup_of
 
 _real_spawn = Daemon.spawn
 _real_start_program = controllers.start_program

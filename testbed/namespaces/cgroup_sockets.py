@@ -21,14 +21,18 @@ class InCgroup:
     @contextlib.contextmanager
     def entered(self) -> Iterator[None]:
         """Move this process into the cgroup, and this thread into the node's namespace."""
-        lines = Path("/proc/self/cgroup").read_text(encoding="ascii").splitlines()
-        own = next(line.removeprefix("0::/") for line in lines if line.startswith("0::/"))
+        own = cgroup_of(os.getpid())
         _join(self._cgroup)
         try:
             with self._node.entered():
                 yield
         finally:
             _join(cgroup_tree() / own)
+
+
+def cgroup_of(pid: int) -> str:
+    """Return a process's path in the v2 tree, without its leading slash."""
+    return Path(f"/proc/{pid}/cgroup").read_text(encoding="utf-8").partition("0::/")[2].strip()
 
 
 def _join(cgroup: Path) -> None:

@@ -2,7 +2,7 @@
 
 A pod's device also counts traffic within the node, so the levels' rates are scaled down to what the uplinks carried.
 Uplink traffic that no pod's device explains is the host's. Until the list of pods has arrived, that would be all of
-it, so the traffic of that time is given to nobody.
+it, so the traffic of that time counts in no level and for no user.
 """
 
 from __future__ import annotations
