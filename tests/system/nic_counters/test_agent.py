@@ -58,10 +58,14 @@ def test_beside_an_idle_host_the_levels_get_their_guarantees(driver, host_ingres
 
 @pytest.mark.parametrize(
     ("driver", "host_ingress", "settle_s"),
-    [(VETH, WITH_EDGE, 1), (IAVF, WITH_EDGE, 1), (BNXT, WITHOUT_EDGE, 8)],
+    [(VETH, WITH_EDGE, 1), (IAVF, WITH_EDGE, 1), (BNXT, WITHOUT_EDGE, 12)],
     ids=str,
 )
 def test_a_pod_gets_what_the_hosts_traffic_leaves(driver, host_ingress, settle_s):
+    """The loop times each move of a slow counter to 0.1 s, so n periods of bnxt give up to 20 / n percent too little.
+
+    The bound leaves 3.4% of the link for that, which takes six periods. Four more pass until the rate applies.
+    """
     total_bps = 96 * M
     with (
         node(driver, total_bps, hostIngress=host_ingress) as (rig, _daemon, traffic),
