@@ -8,8 +8,11 @@ import pytest
 
 from netqos.model.mode import MODE_LABEL
 from netqos.rig.processes import run_tool
+from testbed.apiserver.crds import CRDS, is_served
+from testbed.apiserver.kube import CORE
 from testbed.environment import ROOT
 from testbed.manifests import CHART, by_name, helm
+from testbed.waiting import wait_until
 
 
 def pod_annotations(renderer, config):
@@ -132,3 +135,70 @@ def test_notes_name_both_readings_of_a_low_packet_rate(renderer, apiserver, tmp_
 def test_notes_mention_warn_mode_and_a_judged_kube_system(renderer, apiserver, values):
     notes_text = notes(renderer, apiserver, f"controller.enabled=true{values}")
     assert ["warn mode" in notes_text, "kube-system is not exempt" in notes_text] == [bool(values)] * 2
+
+
+CILIUM_CONFIG = f"{CORE}/namespaces/kube-system/configmaps"
+HOST_ROUTING = {
+    "kube-proxy-replacement": "true",
+    "enable-ipv4-masquerade": "true",
+    "enable-bpf-masquerade": "true",
+}
+COMMAND = "--reuse-values --set config.backendOptions.ebpf.podNamespaces=/run/netns"
+
+
+def notes_with_lookups(renderer, apiserver, *values):
+    command = [str(renderer / "helm"), "install", "netqos", str(CHART), "--dry-run=server", *values]
+    command += [f"--kubeconfig={apiserver.access.kubeconfig}", "--disable-openapi-validation"]
+    return run_tool(command).stdout.partition("NOTES:")[2]
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_needed"),
+    [
+        ({}, True),
+        ({"enable-ipv4-masquerade": "false", "enable-bpf-masquerade": "false"}, True),
+        ({"enable-bpf-masquerade": "false"}, False),
+        ({"kube-proxy-replacement": "false"}, False),
+        ({"enable-host-legacy-routing": "true"}, False),
+    ],
+)
+def test_notes_give_the_command_for_ciliums_host_routing(renderer, apiserver, changes, is_needed):
+    apiserver.admin.create(
+        CILIUM_CONFIG, {"metadata": {"name": "cilium-config"}, "data": HOST_ROUTING | changes}
+    )
+    try:
+        assert (COMMAND in notes_with_lookups(renderer, apiserver)) == is_needed
+        if not changes:
+            assert COMMAND not in notes_with_lookups(
+                renderer, apiserver, f"--set={COMMAND.rsplit(maxsplit=1)[-1]}"
+            )
+    finally:
+        apiserver.admin.delete(f"{CILIUM_CONFIG}/cilium-config")
+
+
+def test_notes_give_the_command_for_calicos_ebpf_mode_unless_felix_keeps_the_pods_devices(
+    renderer, apiserver
+):
+    group, plural = "crd.projectcalico.org", "felixconfigurations"
+    path = f"/apis/{group}/v1/{plural}"
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    definition = {
+        "group": group,
+        "scope": "Cluster",
+        "names": {"kind": "FelixConfiguration", "plural": plural},
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+    }
+    head = {"apiVersion": f"{group}/v1", "kind": "FelixConfiguration", "metadata": {"name": "default"}}
+    apiserver.admin.create(CRDS, {"metadata": {"name": f"{plural}.{group}"}, "spec": definition})
+    try:
+        wait_until(lambda: is_served(apiserver.admin, path))
+        for spec, is_needed in [
+            ({"bpfEnabled": True}, True),
+            ({"bpfEnabled": True, "bpfRedirectToPeer": "Disabled"}, False),
+            ({}, False),
+        ]:
+            apiserver.admin.create(path, {**head, "spec": spec})
+            assert (COMMAND in notes_with_lookups(renderer, apiserver)) == is_needed
+            apiserver.admin.delete(f"{path}/default")
+    finally:
+        apiserver.admin.delete(f"{CRDS}/{plural}.{group}")

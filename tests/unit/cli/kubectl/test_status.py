@@ -7,6 +7,7 @@ import pytest
 
 from netqos.cli.client import NotFound, Unreachable
 from netqos.cli.kubectl.access.client import Kubectl, name_of
+from netqos.cli.kubectl.access.daemon_set import DaemonSet
 from netqos.cli.kubectl.access.kubeconfig import Context
 from netqos.cli.kubectl.commands import status
 from netqos.cli.kubectl.main import main
@@ -180,3 +181,18 @@ def test_background_is_shown_only_on_request(cluster, monkeypatch, capsys, words
     main(["status", *words])
     out = capsys.readouterr().out
     assert [text for text in background if text not in out] == []
+
+
+@pytest.mark.parametrize("annotations", [{"meta.helm.sh/release-name": "qos"}, {}])
+def test_a_hint_that_names_pod_namespaces_gets_the_command_for_a_helm_release(
+    cluster, monkeypatch, capsys, annotations
+):
+    document = {"metadata": {"namespace": "net", "annotations": annotations}}
+    monkeypatch.setattr(Kubectl, "daemon_set", lambda *_: DaemonSet(document=document))
+    cluster["a"] = {
+        "findings": [finding("slow") | {"hint": "set backendOptions.ebpf.podNamespaces to the folder"}]
+    }
+    main(["status", "--context=prod"])
+    command = "helm --kube-context=prod upgrade qos CHART -n net --version VERSION --reuse-values"
+    command += " --set config.backendOptions.ebpf.podNamespaces=/run/netns"
+    assert (command in capsys.readouterr().out) == bool(annotations)

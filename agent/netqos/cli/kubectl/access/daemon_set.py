@@ -52,6 +52,12 @@ class DaemonSet:
         """Whether every selected node has a pod of the current template."""
         return self.updated >= self.desired and is_observed(self.document)
 
+    @property
+    def helm_release(self) -> Json | None:
+        """The name and the namespace of the Helm release that manages the DaemonSet, if any."""
+        name = text(self.document, "metadata", "annotations", "meta.helm.sh/release-name")
+        return {"name": name, "namespace": text(self.document, "metadata", "namespace")} if name else None
+
     def why_no_agent(self, node: str | None) -> Cause:
         """Explain why a node has no agent, or with None, why no node has one."""
         if node is not None and node in self.nodes and (exclusion := self._exclusion(node)):

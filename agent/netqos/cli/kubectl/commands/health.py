@@ -42,6 +42,9 @@ SUGGESTIONS = frozenset(
 )
 """The info findings that call for a change. The others are background, which only the detailed output lists."""
 
+_POD_NAMESPACES = "backendOptions.ebpf.podNamespaces"
+"""Beside an eBPF CNI, no ingress is shaped without this setting. So a hint that names it gets the whole command."""
+
 
 def findings_of(status: Json) -> list[Json]:
     """Return the findings of a node and its backends."""
@@ -298,6 +301,8 @@ def _show_findings(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
             screen.prose(f"  {subjects}: {message}", hang=4)
         for hint in dict.fromkeys(sample["hint"] for sample in samples if sample["hint"]):
             screen.prose("  ", Span(f"-> {hint}", "dim"), hang=5)
+            if _POD_NAMESPACES in hint and answer["helm_release"]:
+                _show_pod_namespaces_command(screen, **answer["helm_release"])
     for reason, nodes in answer["details_missing"].items():
         screen.line()
         screen.prose(Span(f"no details from {_nodes(nodes)}: {reason}", "warn"), hang=2)
@@ -306,6 +311,12 @@ def _show_findings(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
     if hidden := len(answer["findings"]) - len(shown):
         screen.line()
         screen.prose(Span(f"-o wide adds {count(hidden, 'info finding')}", "dim"))
+
+
+def _show_pod_namespaces_command(screen: Screen, name: str, namespace: str) -> None:
+    screen.prose("     ", Span("with your chart and its installed version, that is:", "dim"), hang=5)
+    arguments = f"--version VERSION --reuse-values --set config.{_POD_NAMESPACES}=/run/netns"
+    screen.command(f"helm upgrade {name} CHART -n {namespace} {arguments}", indent=5)
 
 
 def _headroom(rows: Sequence[Json]) -> str:

@@ -140,6 +140,7 @@ def collect(
         "totals": {node: node_details["totals"] for node, node_details in details.items()},
         "delays": {node: node_details["delays"] for node, node_details in details.items()},
         "versions": versions_of(agents[node] for node in nodes if node in agents),
+        "helm_release": daemon_set and daemon_set.helm_release,
         "controller": controller.result(),
         "pools": pools.summarize(
             installed_pools.result(), daemon_set, rows, has_all_nodes=not (names or selector)
