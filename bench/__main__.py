@@ -59,7 +59,6 @@ from bench.packet_cost.fast_nic import fast_nic
 from bench.packet_cost.marks import marks_cost
 from bench.packet_cost.shaping_cost import shaping_cost
 from bench.packet_cost.tc import packet_cost
-from bench.packet_cost.teams import teams_cost
 from bench.packet_cost.uplink_windows import uplink_windows_cost
 from bench.programs.report import programs
 from bench.rack.cases import rack
@@ -90,7 +89,6 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "programs": programs,
     "scenarios": scenarios,
     "teams": teams,
-    "teams-cost": teams_cost,
     "shared-uplink": shared_uplink,
     "marks-cost": marks_cost,
     "onset": onset,

@@ -42,12 +42,6 @@ static __always_inline __s64 burst_time(__s64 message_time)
 	return min(BURST_MESSAGES * with_unused_part(message_time), MAX_BURST_TIME);
 }
 
-/* Spend all of a pod's budget for being light, as if it had just sent far more than a message. */
-static __always_inline void spend_light_budget(struct member *member, const struct fair_queue *queue, __s64 message_time)
-{
-	conforms(&member->light, ONCE(queue->served), MAX_DEBT, with_unused_part(message_time));
-}
-
 /* Return a pod's budget for bursts. A shared limit has none, because nothing keeps its queue short. */
 static __always_inline __s64 *burst_budget(__u32 queue_id, __u32 slot)
 {

@@ -59,7 +59,7 @@ VERIFIED_ONCE int drops_early(__u32 queue_id, __u32 slot, __s64 now, __u32 bytes
 	const struct fair_queue *fair_queue = element(&nq_fair_queues, queue_id);
 	struct queue *queue = element(&nq_queues, index_of(slot, point_index & 1));
 	struct point *point = element(&nq_points, point_index);
-	__u64 level = level_index(queue_id % LEVEL_QUEUES_PER_POINT), cost;
+	__u64 level = level_index(queue_id % LEVEL_QUEUES_PER_POINT), cost, weight;
 	enum demand demand;
 	__s64 time_at_share;
 
@@ -67,7 +67,9 @@ VERIFIED_ONCE int drops_early(__u32 queue_id, __u32 slot, __s64 now, __u32 bytes
 	if (!policy || !fair_queue || !queue || !point || policy->explicit_horizon)
 		return false;
 	cost = ONCE(point->cost[level]);
-	time_at_share = (__u64)min(time_of(bytes, cost), MAX_DEBT) * slowdown(fair_queue, slot) >> FRACTION_SHIFT;
+	weight = weight_of(queue_id, slot) ?: 1;
+	time_at_share = (__u64)min(time_of(bytes, cost), MAX_DEBT) * UNIT_WEIGHT / weight * slowdown(fair_queue, weight) >>
+			FRACTION_SHIFT;
 
 	demand = lasting_demand(queue_id, slot, ONCE(fair_queue->served), time_of(MESSAGE_BYTES, cost));
 	if (demand == BURSTING)

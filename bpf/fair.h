@@ -6,7 +6,7 @@
  * queue is a set of clocks, from which each packet gets a wait when it arrives. Amounts of data are therefore times, in
  * nanoseconds at the queue's rate.
  *
- * With n greedy pods, the rules come down to this:
+ * A pod of weight w (weight.h) counts as w pods. With n greedy pods of weight 1, the rules come down to this:
  *
  *   turn      = the pod's own backlog x n                  its backlog drains at 1/n of the rate
  *   departure = the first free time from now + turn on     so that no two packets leave together
@@ -121,6 +121,11 @@ struct arrival {
 	__s64 horizon;
 };
 
+static __always_inline __u64 slowdown_of(const struct arrival *arrival, const struct fair_queue *queue)
+{
+	return slowdown(queue, weight_of(arrival->queue_id, arrival->slot));
+}
+
 /* Return how long the packet would wait without the other pods. */
 static __always_inline __s64 wait_alone(const struct arrival *arrival)
 {
@@ -195,14 +200,14 @@ static __always_inline bool may_skip_despite_wait(const struct arrival *arrival,
  * In a crowd, a packet costs twice the time, and the burst lasts twice as long. Without the conversion, a spent budget
  * would be half full again when the crowd is noticed, and another message would leave on top of the level.
  */
-VERIFIED_ONCE __s64 update_light_part(__u32 queue_id, __u32 slot, __s64 now)
+VERIFIED_ONCE __s64 update_light_part(__u32 queue_id, __s64 now)
 {
 	struct fair_queue *queue = element(&nq_fair_queues, queue_id);
 	__u64 part, old_part;
 
 	if (!queue)
 		return ALL_LIGHT_PART;
-	part = slowdown(queue, slot) >= CROWD * WHOLE ? 2 * ALL_LIGHT_PART : ALL_LIGHT_PART;
+	part = slowdown(queue, UNIT_WEIGHT) >= CROWD * WHOLE ? 2 * ALL_LIGHT_PART : ALL_LIGHT_PART;
 	old_part = ONCE(queue->light_part);
 	if (part == old_part)
 		return part;
@@ -217,7 +222,7 @@ VERIFIED_ONCE __s64 update_light_part(__u32 queue_id, __u32 slot, __s64 now)
 /* Check whether a light pod's packet skips the other pods' packets, and charge the budget of all light pods for it. */
 static __always_inline bool overtakes(const struct arrival *arrival, struct fair_queue *queue, __s64 message_time)
 {
-	__s64 part = update_light_part(arrival->queue_id, arrival->slot, arrival->now);
+	__s64 part = update_light_part(arrival->queue_id, arrival->now);
 	__s64 now = arrival->now, burst = (message_time + ALL_LIGHT_BURST) * part;
 
 	/* Skipping gains nothing if the backlog is the pod's own, or ends before the pod's earlier packets leave. */
@@ -233,7 +238,7 @@ static __always_inline bool overtakes(const struct arrival *arrival, struct fair
 static __always_inline __s64 burst_turn(const struct arrival *arrival, struct fair_queue *queue)
 {
 	/* Should the pod turn greedy, its packets wait for this backlog. Behind a whole burst they would be dropped. */
-	__s64 max_backlog = ((__u64)arrival->horizon / BURST_DEBT_PART << FRACTION_SHIFT) / slowdown(queue, arrival->slot);
+	__s64 max_backlog = ((__u64)arrival->horizon / BURST_DEBT_PART << FRACTION_SHIFT) / slowdown_of(arrival, queue);
 
 	ONCE(arrival->member->finish) = min(ONCE(arrival->member->finish), ONCE(queue->served) + max_backlog);
 	raise_to(&queue->last_turn, arrival->now + arrival->fifo_wait + arrival->duration);
@@ -271,7 +276,7 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 
 	/* 4. Any other packet finds its own pod's backlog ahead of it, which drains at the pod's share. */
 	pod_backlog = clamp(ONCE(member->finish) - ONCE(queue->served), 0, MAX_DEBT);
-	share_wait = (__u64)pod_backlog * slowdown(queue, arrival->slot) >> FRACTION_SHIFT;
+	share_wait = (__u64)pod_backlog * slowdown_of(arrival, queue) >> FRACTION_SHIFT;
 
 	/* 5. The room is what the whole backlog leaves of the horizon. A pod's backlog must fit that room, and its wait
 	 * plus its backlog must fit the horizon. So n greedy pods wait for n / (n + 1) of the horizon, and a flood
@@ -307,7 +312,8 @@ static __always_inline __s64 find_turn(const struct arrival *arrival, const stru
 static __always_inline void add_to_member(const struct arrival *arrival, __s64 turn)
 {
 	struct fair_queue *queue = join(arrival);
-	__u64 charge = (__u64)arrival->duration / weight_of(arrival->slot), pod_slowdown, pod_backlog;
+	__u64 weight = weight_of(arrival->queue_id, arrival->slot);
+	__u64 charge = (__u64)arrival->duration * UNIT_WEIGHT / (weight ?: 1), pod_slowdown, pod_backlog;
 	__u32 *waiting_word, bit = 1U << arrival->slot % 32;
 	struct member *member = arrival->member;
 
@@ -331,7 +337,7 @@ static __always_inline void add_to_member(const struct arrival *arrival, __s64 t
 	 * pod's present share. If that share has grown, the whole backlog ends sooner, which min() picks up.
 	 */
 	pod_backlog = clamp(ONCE(member->finish) - ONCE(queue->served), 0, MAX_DEBT);
-	pod_slowdown = slowdown(queue, arrival->slot);
+	pod_slowdown = slowdown(queue, weight);
 	ONCE(member->promised_end) =
 		min(max(ONCE(member->promised_end), arrival->now) + (charge * pod_slowdown >> FRACTION_SHIFT),
 		    arrival->now + (pod_backlog * pod_slowdown >> FRACTION_SHIFT));

@@ -28,14 +28,13 @@ static __always_inline bool is_protected(const struct packet *packet, const stru
 	return spend(&queue->minimum, packet->now, packet->horizon, time_of(packet->bytes, policy->protected_cost));
 }
 
-/* Check for a small packet of a slot that has nothing waiting, and charge that slot's budget, which saves up
- * `burst_bytes`. `cost` is the level's time for a byte.
+/* Check for a small packet of a slot that has nothing waiting, and charge that slot's budget. `cost` is the level's time
+ * for a byte.
  */
-static __always_inline bool spend_small(const struct packet *packet, struct queue *queue, __u64 cost, __s64 time,
-					__u32 burst_bytes)
+static __always_inline bool spend_small(const struct packet *packet, struct queue *queue, __u64 cost, __s64 time)
 {
 	return packet->bytes <= SMALL_BYTES && ONCE(queue->last) <= packet->now &&
-	       spend(&queue->small, packet->now, time_of(burst_bytes, cost) * SMALL_PART, time * SMALL_PART);
+	       spend(&queue->small, packet->now, time_of(SMALL_BYTES, cost) * SMALL_PART, time * SMALL_PART);
 }
 
 /* Return TURN_FREE or TURN_THIN for a packet that skips its level's queue, or else 0. */
@@ -50,7 +49,7 @@ static __always_inline __s64 express_turn(const struct packet *packet, const str
 		return spend(&queue->level_acks, now, arrival->horizon, time * ACK_PART) && spend_express(arrival) ?
 			       TURN_FREE :
 			       0;
-	if (!packet->is_thin && !spend_small(packet, queue, cost, time, SMALL_BYTES))
+	if (!packet->is_thin && !spend_small(packet, queue, cost, time))
 		return 0;
 	return spend_express(arrival) ? TURN_THIN : 0;
 }

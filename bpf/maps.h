@@ -84,8 +84,6 @@ struct headroom {
 	__s64 expires;
 };
 
-enum sharing { HAS_SHARED_LIMIT = 1, MAY_HAVE_PART = 2 };
-
 struct slot {
 	__u64 limit_cost; /* 0: unlimited */
 	__s64 limit_horizon;
@@ -97,22 +95,16 @@ struct slot {
 	__u8 limits_local; /* the limit also covers traffic between the node's pods */
 	__u8 by_flow;      /* its connections are recorded in nq_flows */
 	__u8 has_extras;   /* its entry in nq_extras is valid */
-	__u8 sharing;      /* enum sharing; its entry in nq_shared is valid unless this is 0 */
+	__u8 has_shared_limit : 1; /* its entry in nq_shared is valid. Older releases also set the next bit */
 	__u64 requested[2]; /* user space only */
 };
 
-/* The limit that a slot shares with the other pods of its namespace and level, which are its team.
- *
- * The team's part of a full level has the same form. It expires, so that a daemon that was killed leaves none behind.
- */
+/* The limit that a slot shares with the other pods of its namespace and level, which are its team. */
 struct shared_limit {
 	__u64 cost;
 	__s64 horizon;
-	__u64 queue; /* its index in nq_parts, and in nq_fair_queues after LEVEL_QUEUES */
-	union {
-		__u64 requested; /* of a limit; user space only */
-		__s64 expires;   /* of a part */
-	};
+	__u64 queue;     /* its index in nq_fair_queues after LEVEL_QUEUES */
+	__u64 requested; /* user space only */
 };
 
 /* The settings that few pods have. */
@@ -261,7 +253,13 @@ struct fair_queue {
 	__s64 finished_weight; /* and their weight */
 
 	__u64 light_part; /* the divisor of the rate in which `light` and `delayed_light` count; 0 before their first use */
-	__s64 reserved[57];
+
+	/* Private to advance() too. */
+	__s64 late_after;  /* a member without a backlog is late if its last packet leaves after this */
+	__s64 late_weight; /* of the late members */
+	__s64 late_pods;   /* their number */
+
+	__s64 reserved[54];
 };
 
 /* The departure times that a fair queue has given out: for each period, the end of its taken part. */
@@ -383,9 +381,7 @@ MAP(nq_queues, BPF_MAP_TYPE_ARRAY, __u32, struct queue, SLOTS * 2, 0);
 MAP(nq_counters, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct counters, SLOTS * 2, 0);
 MAP(nq_shared, BPF_MAP_TYPE_ARRAY, __u32, struct shared_limit, SLOTS * 2, 0);
 MAP(nq_rule_ids, BPF_MAP_TYPE_ARRAY, __u32, __u32, SLOTS * 2, 0); /* 0: no rules */
-
-/* By a shared limit's `queue`. */
-MAP(nq_parts, BPF_MAP_TYPE_ARRAY, __u32, struct shared_limit, SLOTS * 2, 0);
+MAP(nq_weights, BPF_MAP_TYPE_ARRAY, __u32, __u32, SLOTS * 2, 0);  /* weight.h; 0 counts as UNIT_WEIGHT */
 
 /* By slot. */
 MAP(nq_marks, BPF_MAP_TYPE_ARRAY, __u32, struct mark, SLOTS, 0);

@@ -29,7 +29,6 @@ struct packet {
 	bool is_thin : 1;        /* it may pass the other flows of its slot */
 	bool is_overloading : 1; /* its slot may queue for two horizons */
 	bool is_policed : 1;
-	bool has_part : 1; /* its team's part takes the place of the shared limit */
 	__s64 now;
 
 	/* These are not in the four scalar arguments of PACKET_WORDS. */

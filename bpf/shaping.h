@@ -8,7 +8,7 @@
  *   - Drop the packet if its slot already fills too much of fq (crowding.h).
  *   - Find its wait, and charge its clocks (admit()). It passes these in order, and leaves at the latest of them:
  *       its rule's maximum, and its pod's limit and packet rate (limits.h)
- *       the limit that its namespace shares, or that namespace's part of the level (shared_limits.h)
+ *       the limit that its namespace shares (shared_limits.h)
  *       its level (levels.h)
  *   - Apply the wait: stamp the packet for fq (departure.h), or delay the pod's replies instead (hold.h).
  *   - Count the packet.
@@ -36,11 +36,6 @@ static __always_inline bool waits_for(struct packet *packet, __s64 wait)
 	packet->limit_wait = clamp(wait, packet->limit_wait, MAX_MIN_WAIT);
 	packet->min_wait = max(packet->min_wait, packet->limit_wait);
 	return wait != DROP;
-}
-
-static __always_inline bool is_sharing(const struct slot *slot, const struct packet *packet)
-{
-	return slot->sharing && (slot->sharing & HAS_SHARED_LIMIT || packet->has_part);
 }
 
 /* Charge the packet to all its clocks and return its delay, or return DROP and charge no limit or level.
@@ -81,19 +76,11 @@ VERIFIED_ONCE __s64 admit(__u32 point_index, PACKET_WORDS)
 		/* 4. Ask the shared limit for the packet's turn. Its calendar adds to that wait only in step 6, so the
 		 * level gets a generous estimate. Otherwise it would keep rate for a pod that the shared limit holds back.
 		 */
-		if (slot->sharing & MAY_HAVE_PART) {
-			enum part_state state = find_part_state(index_of(packet->slot, point_index & 1), packet->now);
-
-			packet->has_part = state == ACTIVE_PART;
-			if (state == ENDED_PART)
-				move_part_to_level(level_queue(point_index, slot->level), packet->slot, sharer, packet->now);
-		}
-		if (is_sharing(slot, packet)) {
-			shared_backlog = advance_shared(point_index, packet->slot, packet->now, packet->has_part);
+		if (slot->has_shared_limit) {
+			shared_backlog = advance_shared(point_index, packet->slot, packet->now);
 			turn = find_shared_turn(point_index, WORDS_OF(packet));
 			if (!waits_for(packet, turn))
 				return DROP;
-			packet->is_thin |= turn == TURN_THIN; /* a small packet has spent its budget for the level too */
 			packet->limit_wait = clamp(2 * shared_backlog, packet->limit_wait, MAX_MIN_WAIT);
 		}
 
@@ -103,7 +90,7 @@ VERIFIED_ONCE __s64 admit(__u32 point_index, PACKET_WORDS)
 			return DROP;
 
 		/* 6. Charge the shared limit, which gives the packet a departure time from its turn on. */
-		if (is_sharing(slot, packet)) {
+		if (slot->has_shared_limit) {
 			packet->limit_wait = min(max(wait, own_wait), MAX_MIN_WAIT);
 			wait = max(wait, take_shared_turn(turn * (1 << POINT_BITS) + point_index, WORDS_OF(packet)));
 		}
@@ -128,30 +115,9 @@ static __always_inline bool keeps_order(const struct packet *packet)
 	return !packet->is_ack && !packet->may_overtake && packet->slot != SLOT_CONTROL;
 }
 
-/* Return the time until which a slot's thin incoming flows wait too, or 0.
- *
- * Every download begins as a thin flow. If that skips the queue, its sender measures a round trip without the queue, and
- * then sends far larger bursts, which fill the line despite the headroom. Only L2 pays for this with its own requests,
- * and only with its wait in the level: a limit's queue is still skipped.
- */
-VERIFIED_ONCE __s64 find_thin_departure(__u32 point_index, __u32 number, __s64 now)
-{
-	const struct slot *slot = element(&nq_slots, index_of(number, RX));
-	const struct member *member;
-	const struct slot *pod;
-
-	if (!slot || number < SLOT_FIRST_POD || slot->level != LOWEST_LEVEL)
-		return 0;
-	pod = element(&nq_slots, index_of(slot->parent ?: number, RX));
-	if (!pod)
-		return 0;
-	member = member_of(level_queue(point_index, LOWEST_LEVEL), sharer_of(number, slot, pod));
-	return member && headroom_at(point_index, now) ? ONCE(member->departure) : 0;
-}
-
 /* Set how long a packet must wait for its slot's earlier packets, and return that. */
 static __always_inline __s64 follow(struct __sk_buff *skb, struct packet *packet, const struct queue *queue,
-				    __u32 domain, enum direction direction)
+				    enum direction direction)
 {
 	__s64 last = ONCE(queue->last), after;
 
@@ -165,9 +131,6 @@ static __always_inline __s64 follow(struct __sk_buff *skb, struct packet *packet
 		return 0;
 	after = find_predecessor(index_of(packet->slot, direction), bpf_get_hash_recalc(skb), packet->bytes, packet->now);
 	packet->is_thin = after < last;
-	/* By leaving just before the slot's last packet, the flow stays thin until it has queued a whole burst. */
-	if (direction == RX && packet->is_thin)
-		after = clamp(find_thin_departure(index_of(domain, RX), packet->slot, packet->now), after, last - 1);
 	packet->min_wait = clamp(after - packet->now, 0, MAX_MIN_WAIT);
 	return max(after - packet->now, 0);
 }
@@ -250,7 +213,7 @@ static __always_inline int shape(struct __sk_buff *skb, struct packet *packet, _
 		/* Bring the rates up to date, and find the packet's wait. */
 		if (packet->has_level && is_lending_due(point_index, packet->now))
 			lend(point_index, packet->now);
-		order_wait = follow(skb, packet, queue, domain, direction);
+		order_wait = follow(skb, packet, queue, direction);
 		if (joins_backlog(packet, queue, order_wait) && crowds_fq(point_index, packet->slot, packet->now))
 			wait = DROP;
 		else

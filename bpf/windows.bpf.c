@@ -35,24 +35,6 @@ static __always_inline struct segment *begin(struct __sk_buff *skb)
 	return segment;
 }
 
-/* Fill in `download` apart from the connection, and return false if the device is not a receiver's. */
-static __always_inline bool find_pod(const struct segment *segment, struct download *download)
-{
-	const __u32 *group;
-
-	download->pod = bpf_map_lookup_elem(&nq_pods, &segment->key.device);
-	if (!download->pod)
-		return false;
-	group = bpf_map_lookup_elem(&nq_groups, &segment->key.device);
-	if (group && *group != download->pod->group)
-		download->pod->group = *group;
-	download->settings = bpf_map_lookup_elem(&nq_settings, &download->pod->group);
-	if (!download->settings)
-		return false;
-	download->level = bpf_map_lookup_elem(&nq_level, &download->pod->group);
-	return download->level;
-}
-
 /* Check whether a packet of the pod, other than a SYN, ends its connection's entry. */
 static __always_inline bool ends_entry(const struct tcphdr *tcp, const struct connection *connection)
 {
@@ -166,13 +148,13 @@ static __always_inline enum treatment follow_arrival(struct __sk_buff *skb, stru
 	/* A middlebox may have lowered only the segment size that the peer announced. */
 	connection->segment_bytes =
 		max(connection->segment_bytes, min(skb->gso_size ?: segment->payload_bytes, connection->max_segment_bytes));
-	if (segment->payload_bytes)
+	if (segment->payload_bytes && segment->now >= connection->stalled_until)
 		follow_data(skb, segment, download);
 	note_peers_packet(segment, connection);
 	count_for_keep_alive(segment, connection);
 	treatment = treatment_of(download, segment->now);
 	if (treatment == BOUNDED && (segment->tcp.syn || skb->len >= MIN_DATA_BYTES))
-		count_active(&download->pod->connections, &connection->counted_in);
+		count_connection(download->pod, connection, segment->wire_bytes);
 	return treatment;
 }
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
-from itertools import product
+from itertools import combinations, product
 from statistics import median
 from typing import NamedTuple
 
+from bench.downloads import mixed
 from bench.downloads.own_messages import RECEIVERS, Receiver
 from bench.downloads.own_messages import measure as time_own_messages
 from bench.downloads.running import Load, measure
@@ -63,6 +64,16 @@ class Case(NamedTuple):
         return f"{self.load}, {self.shaper}"
 
 
+class MixedCase(NamedTuple):
+    """One download or a pair of them, and the shaper."""
+
+    downloads: tuple[mixed.Download, ...]
+    shaper: str
+
+    def __str__(self) -> str:
+        return f"mixed: {' and '.join(map(str, self.downloads))}, {self.shaper}"
+
+
 class OwnCase(NamedTuple):
     """A receiver whose own messages are timed, and the shaper."""
 
@@ -78,18 +89,34 @@ def _netqos_shapers(options: Options) -> list[str]:
     return [*(at_commit(shaper, options.base) for shaper in BACKENDS if options.base), *BACKENDS]
 
 
-def cases(options: Options) -> list[Case]:
-    """Return the cases that the options select."""
-    shapers = [STOCK, ONE_TIN, *_netqos_shapers(options)]
+def cases(options: Options) -> list[Case | MixedCase]:
+    """Return the cases that the options select. A pair of downloads follows each of them alone."""
+    shapers = _netqos_shapers(options)
+    singles = product(TARGETS_MS.items(), (False, True), [STOCK, ONE_TIN, *shapers])
+    variants = [(download, download.distant()) for download in mixed.DOWNLOADS]
+    alone = [(download,) for both in variants for download in both]
+    pairs = [pair for kinds in combinations(variants, 2) for pair in product(*kinds)]
     return options.chosen(
-        Case(replace(load, job=load.job._replace(is_lasting=is_lasting)), shaper, target_ms)
-        for (load, target_ms), is_lasting, shaper in product(TARGETS_MS.items(), (False, True), shapers)
+        [
+            *(
+                Case(replace(load, job=load.job._replace(is_lasting=is_lasting)), shaper, target_ms)
+                for (load, target_ms), is_lasting, shaper in singles
+            ),
+            *(MixedCase(*case) for case in product([*alone, *pairs], [STOCK, *shapers])),
+        ]
     )
 
 
 def downloads(options: Options) -> list[Figure]:
     """Measure each case in virtual time. A figure is the median of `--runs` seeds."""
     chosen = cases(options)
+    return [
+        *_single_downloads([case for case in chosen if isinstance(case, Case)], options),
+        *_mixed_downloads([case for case in chosen if isinstance(case, MixedCase)], options),
+    ]
+
+
+def _single_downloads(chosen: list[Case], options: Options) -> list[Figure]:
     results = in_virtual_time(
         [partial(measure, case.load, case.shaper, seeds=options.runs) for case in chosen]
     )
@@ -117,6 +144,27 @@ def downloads(options: Options) -> list[Figure]:
                 runs=percents,
                 target=at_least(_KEPT_PART * median(before)) if before else None,
             ),
+        ]
+    return figures
+
+
+def _mixed_downloads(chosen: list[MixedCase], options: Options) -> list[Figure]:
+    """A pair's target is twice the worse of its two downloads alone."""
+    results = in_virtual_time([partial(mixed.measure, *case, seeds=options.runs) for case in chosen])
+    p95s_ms: dict[MixedCase, float] = {}
+    figures = []
+    figure = partial(Figure, bench="downloads")
+    for case, runs in zip(chosen, results, strict=True):
+        times_ms = tuple(run.p95_ms for run in runs)
+        percents = tuple(sum(run.job_percents) for run in runs)
+        alone_ms = [p95s_ms.get(MixedCase((download,), case.shaper), 0) for download in case.downloads]
+        has_target = case.shaper in BACKENDS and all(alone_ms)
+        p95s_ms[case] = median(times_ms)
+        say(f"{case}: p95 {number(p95s_ms[case])} ms, the jobs have {number(median(percents))}%")
+        target = at_most(2 * max(alone_ms)) if has_target else None
+        figures += [
+            figure(what=f"{case}: the service's p95", unit="ms", runs=times_ms, target=target),
+            figure(what=f"{case}: the jobs' part of the line", unit="%", runs=percents),
         ]
     return figures
 

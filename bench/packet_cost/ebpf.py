@@ -9,7 +9,6 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
 
 from bench.harness.ebpf_node import PODS, START_S, M, Setting, best_mode, running_node
 from bench.harness.figures import Figure, at_most, number
@@ -49,7 +48,6 @@ def ebpf_program(options: Options) -> list[Figure]:
             for direction in Direction
             for count in counts
         ]
-        figures += _in_team(datapath, cpus[:1], options)
         ports = [PortMatch(ranges=(PortRange(low=n, high=n),)) for n in range(17, 1, -1)]
         rules = [SlotRule(matches=(IpMatch(networks=("10.9.0.0/16",)), port_match)) for port_match in ports]
         datapath.set_rules(FIRST_SLOT, Direction.TX, rules)
@@ -67,17 +65,6 @@ def _fill(datapath: Datapath) -> None:
     for offset, slot in enumerate(range(FIRST_SLOT, SLOTS)):
         datapath.set_slot(slot, programs.slot(Level.L1, 200 * G))
         datapath.devices.set(LOOPBACK + offset, slot)
-
-
-def _in_team(datapath: Datapath, cpus: Sequence[int], options: Options) -> list[Figure]:
-    """Measure a pod whose level is shared by namespace, without and with a part."""
-    plain = programs.slot(Level.L1, 200 * G)
-    datapath.set_slot(FIRST_SLOT, replace(plain, shared_queue=1, may_have_part=True))
-    without_part = _program(datapath, Direction.TX, cpus, options, extra="in a team")
-    datapath.set_parts({(1, Direction.TX): 200 * G}, lifetime_s=600)
-    with_part = _program(datapath, Direction.TX, cpus, options, extra="in a team with a part")
-    datapath.set_slot(FIRST_SLOT, plain)
-    return [without_part, with_part]
 
 
 def _program(

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 
 from bench.harness.figures import Figure, at_most, number
 from bench.harness.options import Options
+from netqos.host.windows.programs import Membership
 from netqos.host.windows.uplinks import NodeWindowPrograms
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.host_receivers import ANY_CGROUP, Owners, PortKind
@@ -77,7 +78,7 @@ def _take_turns(
 
         def send_ns(owners: Owners) -> float:
             keys = programs.set_host(owners, {socket.if_nametoindex(rig.uplink): _ETHERNET_HEADER_BYTES})
-            programs.set_groups(dict.fromkeys(keys, Group.L1))
+            programs.set_groups(dict.fromkeys(keys, Membership(Group.L1)))
             runner.run(programs.watch(keys.keys(), {}))
             assert not programs.problems, programs.problems
             return median([_batch_ns(sender, receiver) for _ in range(_BATCHES)])

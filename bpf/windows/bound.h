@@ -1,11 +1,15 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /* Adjust a connection's extra time, so that the backend decides the rates and the windows do not.
  *
- * download.h computes a window from a flight time: the shortest round trip, the queue time and the extra time. One rule
- * changes the extra time, at the end of each cycle (cycle.h):
+ * download.h computes a window from the flight time. At the end of each cycle (cycle.h), adjust_extra_time() does this:
  *
- *     The flight time grows in proportion to the time that the pod has lost (due.h) while the sender was waiting for the
- *     window. It shrinks in proportion to the time that the pod has gained.
+ *     flight = the shortest round trip + the queue time + extra
+ *     lost   = the time that the pod has missed in the cycle (due.h) if the sender was held by its window, and else 0
+ *     excess = lost - 3% of the cycle if extra is positive, and else lost
+ *     step   = flight * excess / the doubling time
+ *     extra  = extra + step, but at least what the reader's pauses need (pauses.h), and at most a second
+ *
+ * So a window grows in proportion to the time that its pod has lost, and shrinks in proportion to the time that it has gained.
  *
  * Example: four pods download at a total of 10 Gbit/s, with a round trip of 0.1 ms and a queue time of 0.5 ms. Each has
  * a bound of 0.6 ms at 2.5 Gbit/s, which is 188 kB. So all of them can put at most 625 kB into the link's queue. Now three
@@ -37,6 +41,9 @@
  * window does not. This part of the path's time allows for that, so a round trip that is too long can still be corrected.
  */
 #define OVERHEAD_PART 8
+
+/* A sender whose turnaround takes more flight times uses only a small part of its window. */
+#define NEEDY_FLIGHTS 4
 
 /* A longer cycle means that the connection has rested, and its 32-bit times may have wrapped. It halves the extra time. */
 #define MAX_CYCLE_TIME (4 * SECOND)
@@ -73,49 +80,111 @@ static __always_inline __s64 missed_time(const struct download *download, __s64 
 	return min(max(lost_time(download, elapsed), -min(most_gained, elapsed)), elapsed);
 }
 
-/* Apply the rule to the cycle that has just ended. */
-static __always_inline void adjust_extra_time(const struct download *download, __u32 now)
+/* What a cycle has shown. */
+struct outcome {
+	__s64 lost;
+	__u32 costly_pause; /* a long pause of the reader that has cost its pod time, or 0 */
+	bool is_held;       /* the sender has waited for the window, and not for the reader */
+};
+
+static __always_inline __s64 tolerated_time(__u64 elapsed)
 {
-	struct connection *connection = download->connection;
+	return elapsed * TOLERATED_PERCENT / 100;
+}
+
+static __always_inline struct outcome judge_cycle(const struct download *download, __u64 elapsed)
+{
+	const struct connection *connection = download->connection;
 	const struct cycle *cycle = &connection->cycle;
-	__u64 elapsed = max(ahead(now, cycle->began), 1);
 	__u32 pause = max(ahead(cycle->ack_sent, cycle->began) - queue_wait(connection, elapsed), 0);
 	/* The queue's data arrives during the reader's pause, so the ACK's delay shows only the rest of that pause. */
 	bool has_long_pause = pause + min(queue_time(download), pause) > LONG_PAUSE;
-	bool may_be_held = connection->is_at_bound && !cycle->has_paused;
-	__s64 tolerated = elapsed * TOLERATED_PERCENT / 100;
-	__s64 missed = may_be_held ? missed_time(download, elapsed) : 0;
-	bool may_misread = may_misread_window(download, !has_long_pause && missed > tolerated);
-	bool is_held = may_be_held && (!cycle->had_room || may_misread);
-	/* A wait on the node can look like a pause too, but costs no time. */
-	bool is_costly_pause = is_held && has_long_pause && 2 * missed > pause;
-	__s64 least = least_extra_time(download, is_costly_pause ? pause : 0, now);
+	bool may_have_waited = connection->is_at_bound && !cycle->has_paused;
+	__s64 missed = may_have_waited ? missed_time(download, elapsed) : 0;
+	bool may_misread = may_misread_window(download, !has_long_pause && missed > tolerated_time(elapsed));
+	bool has_waited = may_have_waited && (!cycle->had_room || may_misread);
 	/* Beside an `ingress` qdisc, the wait on the node hides in the turnaround. So there too, growth must bring speed. */
 	__s64 most_lost = download->pod->has_ingress_qdisc && !may_misread ? 0 : elapsed;
-	__s64 lost = is_held && !has_long_pause ? min(missed, most_lost) : 0;
-	__s64 excess = connection->extra_time > 0 ? lost - tolerated : lost;
-	__u64 doubling_time = max(DOUBLING_TIME, excess > 0 ? (__u64)DOUBLING_ROUND_TRIPS * connection->round_trip : 0);
-	/* BPF has no signed division. */
-	__s64 step = max(excess, -excess) * flight_time(download) / max(doubling_time, 2 * elapsed);
+	bool is_held = has_waited && !has_long_pause;
 
-	connection->extra_time = min(max(connection->extra_time + (excess < 0 ? -step : step), least), SECOND);
-	if (is_held && !has_long_pause && lost <= tolerated)
+	return (struct outcome){
+		.lost = is_held ? min(missed, most_lost) : 0,
+		/* A wait on the node can look like a pause too, but costs no time. */
+		.costly_pause = has_waited && has_long_pause && 2 * missed > pause ? pause : 0,
+		.is_held = is_held,
+	};
+}
+
+/* Return the excess that doubles the flight time. */
+static __always_inline __u64 doubling_time(const struct connection *connection, __s64 excess, __u64 elapsed)
+{
+	__u64 round_trips = excess > 0 ? (__u64)DOUBLING_ROUND_TRIPS * connection->round_trip : 0;
+
+	return max(max(DOUBLING_TIME, round_trips), 2 * elapsed);
+}
+
+/* BPF has no signed division. */
+static __always_inline __s64 divide(__s64 dividend, __u64 divisor)
+{
+	__s64 quotient = (__u64)max(dividend, -dividend) / divisor;
+
+	return dividend < 0 ? -quotient : quotient;
+}
+
+/* Apply the formulas to the cycle that has just ended. */
+static __always_inline void adjust_extra_time(const struct download *download, __u32 now)
+{
+	struct connection *connection = download->connection;
+	__u64 elapsed = max(ahead(now, connection->cycle.began), 1);
+	struct outcome outcome = judge_cycle(download, elapsed);
+	__s64 excess = connection->extra_time > 0 ? outcome.lost - tolerated_time(elapsed) : outcome.lost;
+	__s64 step = divide(flight_time(download) * excess, doubling_time(connection, excess, elapsed));
+	__s64 least = least_extra_time(download, outcome.costly_pause, now);
+
+	connection->extra_time = min(max(connection->extra_time + step, least), SECOND);
+	if (outcome.is_held && outcome.lost <= tolerated_time(elapsed))
 		download->pod->held_cycles++;
 }
 
-/* Take back a raised window once another namespace in the level has a part and the pod's own has none.
- *
- * The window has grown to last through a long wait on the node. That wait now ends, and the data would stand in the link's
- * queue instead. The team with the part keeps its windows, which would otherwise grow through that queue when the part ends.
- */
-static __always_inline void follow_parts(const struct download *download)
+/* Check whether the sender has waited for its window in the cycle that has just ended, or has used much of it. */
+static __always_inline bool needs_window(const struct download *download)
 {
-	struct connection *connection = download->connection;
-	bool is_beside_parts = download->settings->is_beside_parts;
+	const struct connection *connection = download->connection;
 
-	if (is_beside_parts && !connection->was_beside_parts)
-		connection->extra_time = min(connection->extra_time, 0);
-	connection->was_beside_parts = is_beside_parts;
+	return !(connection->cycle.had_room | connection->cycle.has_paused) |
+	       (connection->turnaround < NEEDY_FLIGHTS * flight_time(download));
+}
+
+/* End the cycle of the connection whose packet is in hand, begin the next, and return 0.
+ *
+ * The verifier checks a global function once, and not on every path that leads to it. Linux 5.10 passes it no pointers.
+ */
+__noinline int next_cycle(void)
+{
+	const struct segment *segment = only_entry(&nq_segment);
+	struct connection *connection;
+	struct download download;
+
+	if (!segment || !find_pod(segment, &download))
+		return 0;
+	download.connection = connection = bpf_map_lookup_elem(&nq_connections, &segment->key);
+	if (!connection)
+		return 0;
+	note_link_bytes(connection);
+	if (connection->cycle.began && segment->now < download.settings->expires) {
+		adjust_extra_time(&download, segment->now);
+		connection->is_needy = needs_window(&download);
+	}
+	connection->cycle = (struct cycle){
+		.began = segment->now,
+		.first_sequence = bpf_ntohl(segment->tcp.seq),
+		.wait = segment->wait,
+		.link_bytes_before = connection->link_bytes,
+		.level_bytes_before = download.level->bytes,
+		.pod_bytes_before = download.pod->bytes,
+		.bounded_bytes_before = download.pod->bounded_bytes,
+	};
+	return 0;
 }
 
 /* Follow a packet of the peer that has data. */
@@ -124,21 +193,11 @@ static __always_inline void follow_data(struct __sk_buff *skb, struct segment *s
 	struct connection *connection = download->connection;
 
 	__sync_fetch_and_add(&download->pod->bounded_bytes, segment->wire_bytes);
-	follow_parts(download);
 	if (connection->cycle.began && (__u32)segment->now - connection->cycle.began > MAX_CYCLE_TIME) {
 		connection->cycle.began = 0;
+		connection->is_needy = false;
 		connection->extra_time = max(connection->extra_time, 0) >> 1;
 	}
-	if (!ends_cycle(skb, segment, connection, flight_time(download)))
-		return;
-	if (connection->cycle.began && segment->now < download->settings->expires)
-		adjust_extra_time(download, segment->now);
-	connection->cycle = (struct cycle){
-		.began = segment->now,
-		.first_sequence = bpf_ntohl(segment->tcp.seq),
-		.wait = segment->wait,
-		.level_bytes_before = download->level->bytes,
-		.pod_bytes_before = download->pod->bytes,
-		.bounded_bytes_before = download->pod->bounded_bytes,
-	};
+	if (ends_cycle(skb, segment, connection, flight_time(download)))
+		next_cycle();
 }

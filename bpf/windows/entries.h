@@ -39,7 +39,8 @@ static __always_inline void remember(struct segment *segment, struct pod *pod, e
 
 static __always_inline void forget(struct segment *segment, struct pod *pod, const struct connection *connection)
 {
-	leave(&pod->connections, connection->counted_in);
+	leave(&pod->connections, connection->counted_in, 1);
+	leave(&pod->needy_connections, connection->counted_needy_in, 1);
 	if (!bpf_map_delete_elem(&nq_connections, &segment->key))
 		__sync_fetch_and_add(&pod->entries, -1);
 }

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* Keep a NAT gateway from resetting a lowered connection, by showing it a large window that the sender ignores.
+/* Keep conntrack from resetting a lowered connection, by showing it a large window that the sender ignores.
  *
- * Before Linux 6.1, conntrack accepts a late packet only within the largest window that it has seen. A gateway does not
- * translate an older packet, takes it for its own, and answers the sender with a reset. The pod sees none of this.
+ * Before Linux 6.1, conntrack accepts a late packet only within the largest window that it has seen. A node or a NAT gateway
+ * does not translate an older packet, takes it for its own, and answers the sender with a reset. The pod sees none of this.
  *
  * So a lowered connection sends a *keep-alive* with the largest window field. It is a copy of one of the pod's ACKs, with
  * a sequence number that the peer has already acknowledged. Conntrack records its window. The peer answers it with an

@@ -5,6 +5,7 @@
 #include <linux/tcp.h>
 
 #include "../pod_device.h"
+#include "../weight.h"
 
 #define PODS 1024
 #define CONNECTIONS 32768
@@ -43,24 +44,27 @@ static __always_inline __s64 max(__s64 first, __s64 second)
 	return first - shortfall(first, second);
 }
 
-/* The receivers of a group share a lease, a census and a due. `Group` in agent/netqos/model/windows.py names the
- * kinds. A namespace that is held to its part of a level is a further group of that level's kind.
- */
-#define GROUP_KINDS 8
-#define GROUPS (32 * GROUP_KINDS)
+/* The receivers of a group share a lease, a census and a due. `Group` in agent/netqos/model/windows.py names them. */
+#define GROUPS 5
+
+/* Written by the agent for each pod. */
+struct membership {
+	__u32 group, weight;
+	bool covers_pauses; /* pauses.h */
+};
 
 /* Written by the agent for each group. Rates are bytes a millisecond. */
 struct settings {
 	__u64 expires;    /* windows are lowered until then */
 	__u32 total_rate; /* the ingress total */
 	__u32 level_rate; /* what the backend would give the group's receivers together */
+	__u32 link_rate;  /* what the link carries for all groups together, while this one has its level rate */
+	__u32 sure_rate;  /* up to which the group's windows grow also on a full link */
 	__u32 queue_time; /* the queue that all windows together may cause */
-
-	bool is_split;        /* the backend splits the group's GSO packets, and serves its pods in turns of one frame */
-	bool is_beside_parts; /* the group has no part, but another group of its level has one */
+	bool is_split;    /* the backend splits the group's GSO packets, and serves its pods in turns of one frame */
 };
 
-/* A count of the pods or connections that have received data in this epoch or the last (census.h). */
+/* The weight of the pods, or the count of the connections, that have received data in this epoch or the last (census.h). */
 struct census {
 	__u32 epoch;
 	__s32 current, previous; /* by the epoch of their latest data */
@@ -70,7 +74,7 @@ struct census {
 struct level {
 	__u64 bytes;
 	struct census pods;
-	__u32 most_in_epoch, most_in_last_epoch; /* the bytes of the fastest pod */
+	__u32 most_in_epoch, most_in_last_epoch; /* the bytes of the fastest pod, for a weight of 1 */
 	__s64 credit;                            /* pacing.h */
 	__u64 credited_at;
 };
@@ -83,14 +87,15 @@ enum treatment { BOUNDED, NO_SERVICE, NOT_TCP, UNKNOWN_SCALE, TABLE_FULL, OPTION
  */
 struct pod {
 	__u32 has_ingress_qdisc;
-	__u32 group;       /* find_pod() copies it from nq_groups */
 	__u64 held_cycles; /* in which the pod took all that was due to it */
 	__u64 treated_bytes[TREATMENTS];
 	__s64 entries; /* added to nq_connections, less those that the programs have deleted */
 	__u64 bytes, bounded_bytes; /* due.h */
-	struct census connections;
+	struct census connections, needy_connections; /* download.h */
+	struct membership membership; /* find_pod() copies it from nq_groups */
 	__u32 counted_in;
-	__u32 in_epoch, in_last_epoch; /* its bytes */
+	__u32 in_epoch, in_last_epoch;             /* its bytes */
+	__u32 light_in_epoch, light_in_last_epoch; /* those of its bounded connections that are not needy */
 };
 
 struct path_key {
@@ -124,7 +129,7 @@ struct cycle {
 	__u32 wait; /* that the ebpf backend has given its first packet */
 	__u32 ack_sent, edge_before_ack, backlog;
 	__be32 ack_timestamp;
-	__u32 level_bytes_before, pod_bytes_before, bounded_bytes_before;
+	__u32 link_bytes_before, level_bytes_before, pod_bytes_before, bounded_bytes_before;
 	__u32 has_paused; /* the sender had nothing to send for a while */
 	__u32 had_room;   /* it had not used all of the window when the ACK reached it */
 };
@@ -142,15 +147,15 @@ struct connection {
 	__u32 delivered;      /* the highest sequence number that the pod has acknowledged, with SACK too */
 	__u32 window;         /* in bytes */
 	__u32 round_trip;     /* the shortest */
-	__u32 counted_in;
+	__u32 counted_in, counted_needy_in;
 	__u16 segment_bytes;     /* of the peer's packets */
 	__u16 max_segment_bytes; /* that the pod accepts */
 	__u8 scale;
 	__u8 exclusion; /* the treatment that leaves it alone for good, or BOUNDED */
 	bool is_accepted;
 	bool is_at_bound; /* the window is limited by the bound, and not by its start, the credit or the socket */
+	bool is_needy;    /* it has used much of its window in its last cycle (download.h) */
 	bool is_lowered; /* the pod's latest packet has offered less than its socket */
-	bool was_beside_parts; /* at its latest data */
 
 	/* gateways.h */
 	__s32 keep_alive_bytes; /* received; each keep-alive takes its interval off */
@@ -159,10 +164,13 @@ struct connection {
 	__s32 extra_time;
 	__u32 last_arrival, turnaround;
 	__u32 covered_pause, covered_at, paused_at;
+	__u32 link_bytes; /* at the end of its last cycle */
 	__u32 slow_cycles, unraised_turnaround;
 	struct cycle cycle;
 
 	/* stalls.h */
+	__u64 stalled_until;
+	__u32 stalls, last_silence;
 	__u32 silent_since, flight_bytes, last_flight_bytes;
 	__u32 trial_began;        /* 0 unless the socket's window passes, to see whether the sender goes on */
 	bool has_request;         /* the pod has sent data since the peer's last packet */
@@ -223,7 +231,7 @@ MAP(nq_settings, BPF_MAP_TYPE_ARRAY, __u32, struct settings, GROUPS);
 MAP(nq_level, BPF_MAP_TYPE_ARRAY, __u32, struct level, GROUPS);
 MAP(nq_origins, BPF_MAP_TYPE_HASH, __u32, __u32, DEVICES);
 MAP(nq_pods, BPF_MAP_TYPE_HASH, __u32, struct pod, PODS);
-MAP(nq_groups, BPF_MAP_TYPE_HASH, __u32, __u32, PODS); /* each pod's group */
+MAP(nq_groups, BPF_MAP_TYPE_HASH, __u32, struct membership, PODS);
 MAP(nq_devices, BPF_MAP_TYPE_HASH, __be32[4], __u32, ADDRESSES); /* each address's host-side device, for in_pod() */
 MAP(nq_max_entries, BPF_MAP_TYPE_HASH, __u32, __s64, PODS); /* the limit of each pod's `entries` */
 MAP(nq_paths, BPF_MAP_TYPE_LRU_HASH, struct path_key, struct path, PATHS);

@@ -19,6 +19,8 @@ static __always_inline enum treatment treatment_of(const struct download *downlo
 		return UNKNOWN_SCALE;
 	if (connection->exclusion)
 		return connection->exclusion;
+	if (now < connection->stalled_until)
+		return STALLED;
 	return now < download->settings->expires ? BOUNDED : NO_SERVICE;
 }
 
@@ -27,8 +29,8 @@ static __always_inline void resize(const struct download *download, __s64 new_by
 {
 	struct connection *connection = download->connection;
 	__s64 queue = queue_bytes(download);
-	__s64 least = max(queue, MIN_SEGMENTS * connection->segment_bytes);
-	__s64 bound = min(max(queue + path_bytes(download), least), MAX_WINDOW);
+	__s64 least = max((__u64)queue / active(&download->pod->connections, 1), MIN_SEGMENTS * connection->segment_bytes);
+	__s64 bound = min(max(part_by_need(download, queue + path_bytes(download), new_bytes), least), MAX_WINDOW);
 	/* A large window grows no faster than in slow start, or the first connection of a burst would get the whole bound
 	 * before the others are counted.
 	 */

@@ -2,8 +2,9 @@
 /* Decide what a reader gets that pauses for long.
  *
  * Linux sends no ACK while a program does not read, so only one window arrives during a pause. A window that lasts through
- * a long pause would fill the link's queue, so bound.h does not count such pauses as lost time. Outside L2, a reader gets
- * such a window nonetheless, if its pauses come so close together that the window saves it a tenth of its time.
+ * a long pause would fill the link's queue, so bound.h does not count such pauses as lost time. A reader gets such a window
+ * nonetheless, if its pauses come so close together that the window saves it a tenth of its time. The agent denies that to
+ * L2 and to image pulls, which must not delay a service.
  */
 #pragma once
 
@@ -16,8 +17,6 @@
 #define MAX_PAUSE (50 * MILLISECOND)
 #define PAUSE_MEMORY (2 * SECOND)
 
-#define BATCH_GROUP 2 /* L2 */
-
 /* Return the least extra time. `long_pause` is 0 unless such a pause of the reader has cost its pod time. */
 static __always_inline __s64 least_extra_time(const struct download *download, __u64 long_pause, __u32 now)
 {
@@ -26,7 +25,7 @@ static __always_inline __s64 least_extra_time(const struct download *download, _
 
 	if (now - connection->covered_at > PAUSE_MEMORY)
 		connection->covered_pause = 0;
-	if (long_pause && download->pod->group % GROUP_KINDS != BATCH_GROUP) {
+	if (long_pause && download->pod->membership.covers_pauses) {
 		if (now - connection->paused_at < PAUSE_PART * saved_time) {
 			connection->covered_pause = saved_time;
 			connection->covered_at = now;

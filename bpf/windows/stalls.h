@@ -4,7 +4,7 @@
  * A sender that finds its window too small waits for a timer, sends a window probe or what fits, and waits again. So a
  * stall shows as flights of about the same size, none larger than the window, with a silence before each. A heartbeat
  * looks the same. To tell them apart, the ACK of the third such flight offers the socket's window: the *trial*. A stalled
- * sender then goes on at once, and is left alone for good. After a heartbeat the next silence follows, and the bound
+ * sender then goes on at once, and is left alone for a while. After a heartbeat the next silence follows, and the bound
  * applies again.
  *
  * A silence begins when the sender could go on: after the pod's ACK of several segments, or after its request. So a wait
@@ -17,6 +17,15 @@
 /* The shortest timer is that of a delayed ACK, at 40 ms. FreeBSD's persist timer takes 5 s. Keep-alives are rarer. */
 #define MIN_SILENCE (35 * MILLISECOND)
 #define MAX_SILENCE (10 * SECOND)
+
+/* A stalled connection is left alone for this many of its silences, and twice as long after each further stall. So new
+ * stalls cost it a few percent. The verdict must end, because a long queue that drains during a trial looks the same.
+ */
+#define EXEMPT_SILENCES 64
+#define MAX_DOUBLINGS 12
+
+/* A connection that has not stalled for this long under lowered windows starts over. */
+#define STALL_MEMORY (60 * SECOND)
 
 /* A distant sender is silent for a round trip anyway. */
 static __always_inline bool is_timers_silence(const struct connection *connection, __s32 silence)
@@ -71,6 +80,7 @@ static __always_inline void note_peers_packet(const struct segment *segment, str
 
 		connection->has_repeated_flight = may_be_stall && !was_dropped && repeats_flight(connection);
 		connection->last_flight_bytes = connection->flight_bytes;
+		connection->last_silence = min(silence, MAX_SILENCE);
 		connection->flight_bytes = 0;
 		connection->trial_began = 0;
 	}
@@ -83,8 +93,12 @@ static __always_inline void note_peers_packet(const struct segment *segment, str
 		connection->trial_began = 0;
 	}
 	connection->flight_bytes = min((__u64)connection->flight_bytes + segment->payload_bytes, MAX_WINDOW);
-	if (connection->trial_began && connection->flight_bytes > 2 * offered_bytes)
-		connection->exclusion = STALLED;
+	if (connection->trial_began && connection->flight_bytes > 2 * offered_bytes) {
+		connection->stalls *= segment->now < connection->stalled_until + STALL_MEMORY;
+		connection->stalled_until = segment->now + ((__u64)EXEMPT_SILENCES * connection->last_silence << connection->stalls);
+		connection->stalls = min(connection->stalls + 1, MAX_DOUBLINGS);
+		connection->trial_began = 0;
+	}
 }
 
 /* A packet's wait in the tc backend's IFB is no silence of its sender. */

@@ -16,17 +16,16 @@ from typing import Final
 from netqos.backend import BackendContext, Capabilities, FastPath, InnerDevice, LeafCounters
 from netqos.backend.saved_roots import SavedRoots
 from netqos.engine.reconcile import still_expected
-from netqos.model.desired import DesiredState, Parts
-from netqos.model.host_ingress import DOWNLOADS_UID
+from netqos.model.desired import DesiredState
 from netqos.model.ids import PodUid
-from netqos.model.levels import Direction
 from netqos.model.plan import ApplyResult, ObservedState, Plan
+from netqos.model.weights import Weights
 from netqos_ebpf import counters, fq, probe, reader, survey
 from netqos_ebpf.fastpath import LendingMonitor
 from netqos_ebpf.handle import DatapathHandle
 from netqos_ebpf.kernel import pin_record
 from netqos_ebpf.kernel.errors import PinsUnreachable
-from netqos_ebpf.kernel.values import DOWNLOADS_QUEUE, DOWNLOADS_SLOT, Counters, Mode, Program
+from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Counters, Mode, Program
 from netqos_ebpf.network import NetworkCache
 from netqos_ebpf.plan import options, shortfalls
 from netqos_ebpf.plan.desired import make_layout
@@ -41,9 +40,6 @@ RECHECK_S, AWAITING_RECHECK_S = 10.0, 3.0
 
 The shorter one applies while the first packet of a pod on ipvlan or macvlan would change a finding.
 """
-
-PART_LIFETIME_S: Final = 5.0
-"""A team's part expires unless the agent renews it, which it does every second."""
 
 _RECENT_S: Final = 0.1
 """An observation within this time of a drift check reuses its reading."""
@@ -214,17 +210,10 @@ class EbpfBackend:
             slot_counters, layout, observed
         )
 
-    async def set_parts(self, parts: Parts) -> None:
-        """Write the parts as the rates of the teams' queues."""
-        queues = self._layout.team_queues
-        parts_bps = {
-            (queue, direction): bps
-            for direction in Direction
-            for team, bps in parts[direction].items()
-            if (queue := DOWNLOADS_QUEUE if team.namespace == DOWNLOADS_UID else queues.get(team))
-        }
+    async def set_weights(self, weights: Weights) -> None:
+        """Write the weights of the slots."""
         if datapath := self._handle.current():
-            datapath.set_parts(parts_bps, lifetime_s=PART_LIFETIME_S)
+            datapath.set_weights(self._layout.slot_weights(weights))
 
     async def close(self) -> None:
         """Close the descriptors and sockets. The programs stay attached."""

@@ -19,12 +19,12 @@ from netqos.engine.reconcile import still_expected
 from netqos.errors import Unsupported
 from netqos.linux.netlink import NetlinkSocket
 from netqos.linux.network.topology import members_by_bond
-from netqos.model.desired import DesiredState, Parts
+from netqos.model.desired import DesiredState
 from netqos.model.health import Finding, error
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level, PerDirection
 from netqos.model.plan import ApplyResult, ObservedState, Operation, Plan
-from netqos.model.quantities import bytes_per_s
+from netqos.model.weights import Weights
 from netqos_tc import probe
 from netqos_tc.balancer import Balancer
 from netqos_tc.counters import ClassDump, LastReading, LeafCounterReader
@@ -347,13 +347,13 @@ class TcBackend:
             await balancer.balance(self._class_dump, self._scope.hierarchies, self._observed.specs)
         return balancer.is_active
 
-    async def set_parts(self, parts: Parts) -> None:
-        """Write the parts as the ceilings of the teams' classes."""
-        minors = self._scope.team_minors
-        rates: PerDirection[Mapping[int, int]] = parts.map(
-            lambda teams: {minors[team]: bytes_per_s(bps) for team, bps in teams.items() if team in minors}
+    async def set_weights(self, weights: Weights) -> None:
+        """Write the weights as the quanta of the pods' leaves."""
+        sharers = self._scope.sharers
+        by_minor: PerDirection[Mapping[int, float]] = weights.map(
+            lambda own: {minor: own[sharer] for minor, sharer in sharers.items() if sharer in own}
         )
-        await self._open().balancer.set_parts(rates, self._scope.hierarchies, self._observed.specs)
+        await self._open().balancer.set_weights(by_minor, self._scope.hierarchies, self._observed.specs)
 
     def split_ingress_levels(self) -> frozenset[Level]:
         """Return the levels of the IFB whose leaves split GSO packets."""

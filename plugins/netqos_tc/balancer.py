@@ -1,24 +1,26 @@
-"""Keep the light leaves' own rates and the teams' parts up to date, outside the plan.
+"""Keep the light leaves' own rates and the pods' weights up to date, outside the plan.
 
-Observations show such a class as it was planned, so plans and drift checks ignore its own rate or part. A plan that
+Observations show such a class as it was planned, so plans and drift checks ignore its own rate or weight. A plan that
 rewrites the class removes either, and so does the next daemon's first plan.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from netqos.errors import Retryable
 from netqos.linux.netlink import NetlinkSocket
 from netqos.model.levels import PerDirection
 from netqos_tc.counters import ClassDump
-from netqos_tc.htb import light_leaves, own_rates, parts
+from netqos_tc.htb import light_leaves, own_rates
 from netqos_tc.htb.hierarchy import Hierarchy
 from netqos_tc.htb.light_leaves import History, LeafTraffic
 from netqos_tc.kernel import token_debt
 from netqos_tc.kernel.cache import KernelCache
 from netqos_tc.kernel.tc import htb
+from netqos_tc.model.handles import kind_on
 from netqos_tc.model.keys import ClassKey, Key, QueueKey
 from netqos_tc.model.specs import ClassSpec, LeafQueueSpec, Spec
 
@@ -26,7 +28,7 @@ MIN_INTERVAL_S: Final = 0.7
 """Over a shorter interval, the rates of busy pods differ too much to tell them from light ones."""
 
 
-_NO_PART_RATES: Final[PerDirection[Mapping[int, int]]] = PerDirection(tx={}, rx={})
+_NO_WEIGHTS: Final[PerDirection[Mapping[int, float]]] = PerDirection(tx={}, rx={})
 
 
 class _Change(NamedTuple):
@@ -35,7 +37,7 @@ class _Change(NamedTuple):
 
 
 class Balancer:
-    """Writes own rates and parts. One task at a time may call it."""
+    """Writes own rates and weights. One task at a time may call it."""
 
     def __init__(self, route: NetlinkSocket, cache: KernelCache) -> None:
         """Start without a reading."""
@@ -44,16 +46,16 @@ class Balancer:
         self._last: ClassDump | None = None
         self._histories: dict[int, History] = {}
         self._changes: dict[ClassKey, _Change] = {}
-        self._part_rates: PerDirection[Mapping[int, int]] = _NO_PART_RATES
+        self._weights = _NO_WEIGHTS
         self._in_debt: set[ClassKey] = set()
 
     @property
     def is_active(self) -> bool:
-        """Whether a level or shared limit is full, or a class still has an own rate or a part."""
+        """Whether a level or shared limit is full, or a class still has an own rate or a weight."""
         return bool(self._changes) or any(history.full_at_s for history in self._histories.values())
 
     def hide(self, specs: dict[Key, Spec]) -> None:
-        """Replace the classes that have an own rate or a part with their planned form. Forget rewritten ones."""
+        """Replace the classes that have an own rate or a weight with their planned form. Forget rewritten ones."""
         self._changes = {
             key: change for key, change in self._changes.items() if specs.get(key) == change.applied
         }
@@ -79,11 +81,10 @@ class Balancer:
         self._last = dump
         if last is None:
             return
-        with_parts = parts.classes(self._part_rates, trees, self._histories)
         self._histories = {
             ifindex: light_leaves.step(
                 self._histories.get(ifindex, History()),
-                tree.with_parts(with_parts[ifindex]),
+                self._weighted(ifindex, tree),
                 self._traffic(last, dump, ifindex),
                 now_s=dump.at_s,
                 interval_s=dump.at_s - last.at_s,
@@ -92,21 +93,27 @@ class Balancer:
         }
         await self._grant(trees, observed)
 
-    async def set_parts(
+    async def set_weights(
         self,
-        rates: PerDirection[Mapping[int, int]],
+        weights: PerDirection[Mapping[int, float]],
         trees: Mapping[int, Hierarchy],
         observed: Mapping[Key, Spec],
     ) -> None:
-        """Give exactly these classes a part, in bytes per second by minor, and fit the own rates below them."""
-        if rates != _NO_PART_RATES or self._part_rates != _NO_PART_RATES:
-            self._part_rates = rates
+        """Give exactly these leaves a weight above 1, by minor."""
+        if weights != _NO_WEIGHTS or self._weights != _NO_WEIGHTS:
+            self._weights = weights
             await self._grant(trees, observed)
 
+    def _weighted(self, ifindex: int, tree: Hierarchy) -> Hierarchy:
+        return tree.with_weights(self._weights[kind_on(ifindex).direction])
+
     async def _grant(self, trees: Mapping[int, Hierarchy], observed: Mapping[Key, Spec]) -> None:
-        before = set(self._changes)
+        before = self._with_own_rates()
         await self._write(dict(self._granted(trees, observed)))
-        await self._clear_debts(self._changes.keys() - (before - self._in_debt), observed)
+        await self._clear_debts(self._with_own_rates() - (before - self._in_debt), observed)
+
+    def _with_own_rates(self) -> set[ClassKey]:
+        return set(filter(self._own_rate, self._changes))
 
     async def _clear_debts(self, keys: Iterable[ClassKey], observed: Mapping[Key, Spec]) -> None:
         queues = {key: observed.get(QueueKey(key.ifindex, key.minor)) for key in keys}
@@ -135,14 +142,17 @@ class Balancer:
         self, trees: Mapping[int, Hierarchy], observed: Mapping[Key, Spec]
     ) -> Iterator[tuple[ClassKey, _Change]]:
         """Leave out a class that differs from the plan, because its change is deferred or has failed."""
-        with_parts = parts.classes(self._part_rates, trees, self._histories)
         for ifindex, tree in trees.items():
             applied = {
                 key.minor: change.applied for key, change in self._changes.items() if key.ifindex == ifindex
             }
             history = self._histories.get(ifindex, History())
-            specs = own_rates.grant(tree.with_parts(with_parts[ifindex]), history, applied)
-            for minor, spec in (specs | with_parts[ifindex]).items():
+            weighted = self._weighted(ifindex, tree)
+            specs = own_rates.grant(weighted, history, applied)
+            for leaf, weight in weighted.weights.items():
+                spec = specs.get(leaf, tree.classes[leaf])
+                specs[leaf] = replace(spec, quantum=round(weight * (spec.quantum or 0)))
+            for minor, spec in specs.items():
                 planned = tree.classes[minor]
                 if observed.get(ClassKey(ifindex, minor)) == planned != spec:
                     yield ClassKey(ifindex, minor), _Change(planned, spec)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from netqos.linux.netlink import NetlinkSocket, RequestFailed
+from netqos.linux.netlink import Message, NetlinkSocket, RequestFailed
 from netqos.linux.traffic_control import tc
 from netqos_tc.counters import ClassDump
 from netqos_tc.htb.params import TICK_NS
@@ -135,7 +135,8 @@ def _leaf_backlogs(dump: ClassDump, specs: Mapping[Key, Spec]) -> Iterator[tuple
         for key, counted in dump.counters.items()
         if counted.backlog_packets and isinstance(spec := specs.get(key), ClassSpec) and spec.quantum
     }
-    turn_bytes = {key: (spec.quantum or 0) + _USUAL_PACKET_BYTES for key, spec in waiting.items()}
+    # A weight multiplies the planned quantum, so only the kernel has the real one.
+    turn_bytes = {key: _quantum(dump.messages[key]) + _USUAL_PACKET_BYTES for key in waiting}
     round_bytes = dict.fromkeys((key.ifindex for key in waiting), 0)
     for key, size in turn_bytes.items():
         round_bytes[key.ifindex] += size
@@ -148,3 +149,7 @@ def _leaf_backlogs(dump: ClassDump, specs: Mapping[Key, Spec]) -> Iterator[tuple
         others_turns_s = (round_bytes[key.ifindex] - turn_bytes[key]) / parent_rate
         wait_s = min(ceiling_debt_s, _LARGEST_PACKET_BYTES / leaf.ceil) + min(rate_debt_s, others_turns_s)
         yield QueueKey(key.ifindex, key.minor), _Backlog(dump.counters[key].sent_bytes, wait_s)
+
+
+def _quantum(message: Message) -> int:
+    return htb.read_class(message).spec.quantum or 0

@@ -4,6 +4,7 @@ import ipaddress
 import struct
 
 from netqos.host.windows.programs import WindowPrograms
+from netqos.model.windows import GroupRates
 from testbed.bpf.programs import ACK, SYN, TCP, checksum, ethernet, run
 
 FIN = 0x01
@@ -99,3 +100,8 @@ def _frame(addresses, header, flags, window, options, payload_bytes=0):  # noqa:
     if len(both) == 8:
         return ethernet(0x0800, struct.pack("!BxH4xBB2x", 0x45, 20 + length, 64, TCP) + both + tcp)
     return ethernet(0x86DD, struct.pack("!IHBB", 6 << 28, length, TCP, 64) + both + tcp)
+
+
+def alone(group, level_bps):
+    """Return the rates of a group that has the link to itself."""
+    return {group: GroupRates(level_bps, level_bps)}

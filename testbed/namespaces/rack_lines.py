@@ -79,8 +79,8 @@ def set_distances(rig: Rig, line: Line, delays_ms: Mapping[str, int]) -> None:
     rig.wire.run(["tc", "-batch", "-"], text="\n".join(commands) + "\n")
 
 
-def set_path(rig: Rig, port: int, *, to_server: str = "", from_server: str = "") -> None:
-    """Give the connections to one of the peer's ports a path of their own, with these options of netem.
+def set_path(rig: Rig, *ports: int, to_server: str = "", from_server: str = "") -> None:
+    """Give the connections to some of the peer's ports a path of their own, with these options of netem.
 
     A delay belongs on the way to the server, so that the server's bursts reach the line as they were sent.
     Loss and jitter belong on the way from it. Each lasts as long as the rig.
@@ -91,8 +91,11 @@ def set_path(rig: Rig, port: int, *, to_server: str = "", from_server: str = "")
             rig.wire.run(["ip", "link", "add", hook, "up", "txqueuelen", "30000", "type", "ifb"])
             # With a rate, netem keeps the order of the packets.
             commands.append(f"qdisc add dev {hook} root netem {options} rate 1000gbit limit 100000")
-            match = f"protocol ip u32 match ip {end} {port} 0xffff"
-            commands.append(f"filter add dev wire0 {hook} {match} action mirred egress redirect dev {hook}")
+            for port in ports:
+                match = f"protocol ip u32 match ip {end} {port} 0xffff"
+                commands.append(
+                    f"filter add dev wire0 {hook} {match} action mirred egress redirect dev {hook}"
+                )
     rig.wire.run(["tc", "-batch", "-"], text="\n".join(commands) + "\n")
 
 

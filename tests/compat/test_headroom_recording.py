@@ -1,10 +1,9 @@
-"""Recorded decisions about headroom and bursts replay unchanged. The recordings in `released/` have neither.
+"""Recordings with headroom, which those in `released/` lack.
 
 netqosd 0.7.0 made these on a rig with tc, a line of 100M, a total of 98M, and a heartbeat to a pod in L1. A pod in L2
 fetched 8 objects of 400 kB every second, or ran 64 downloads.
 """
 
-import json
 from pathlib import Path
 
 import pytest
@@ -18,11 +17,15 @@ def rounds_of(recording):
     return [entry for entry in entries if isinstance(entry, RecordedRound)]
 
 
-@pytest.mark.parametrize(("job", "field"), [("bursts", "standby_bps"), ("downloads", "bps")])
-def test_a_recording_with_headroom_replays_to_the_same_decisions(job, field, capsys):
-    recording = Path(__file__).parent / "recordings" / f"{job}.jsonl"
+RECORDINGS = Path(__file__).parent / "recordings"
+
+
+@pytest.mark.parametrize("job", ["bursts", "downloads"])
+def test_a_recording_with_headroom_opens_whole_and_the_replay_names_what_differs(job, capsys):
+    """That release also kept headroom between bursts, so some decisions differ."""
+    recording = RECORDINGS / f"{job}.jsonl"
     rounds = rounds_of(recording)
-    assert any(getattr(state.headroom, field) for state in rounds[0].begins.states.values())
+    assert len(rounds) == recording.read_text().count('{"round"')
     assert any(decision.headroom_bps for recorded in rounds for decision in recorded.decisions)
-    assert netqosctl_main(["replay", "--json", str(recording)]) == 0
-    assert json.loads(capsys.readouterr().out)["equal"]
+    assert netqosctl_main(["replay", str(recording)]) == 1
+    assert "headroom 19.6M" in " ".join(capsys.readouterr().out.split())

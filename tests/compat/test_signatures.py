@@ -11,7 +11,10 @@ from tests.compat import signatures
 from tests.compat.release import LATEST, offered_interface
 from tests.compat.signatures import Parameter, breaks, parameters_of
 
-WITHDRAWN = re.compile(r"\.glance is gone|merge_json_tables: (found is gone|\w+ is required)")
+WITHDRAWN = re.compile(
+    r"\.(glance|set_parts|has_one_total|DesiredPod\.(team|levels)) is gone"
+    r"|merge_json_tables: (found is gone|\w+ is required)"
+)
 """The changelog names each of them."""
 
 

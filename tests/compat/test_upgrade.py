@@ -225,10 +225,13 @@ def test_0_8_0_starts_with_the_state_of_single_totals_once_they_are_maps(tmp_pat
 
 
 @each_of(RELEASES)
-def test_a_recording_replays_to_the_same_decisions(released, capsys):
-    assert netqosctl_main(["replay", "--json", str(released.fixtures / "recording.jsonl")]) == 0
+def test_a_recording_replays_to_the_same_decisions_but_for_headroom_between_bursts(released, capsys):
+    exit_code = netqosctl_main(["replay", "--json", str(released.fixtures / "recording.jsonl")])
     replayed = json.loads(capsys.readouterr().out)
-    assert (replayed["equal"], replayed["unequal"]) == (True, [])
+    assert exit_code == bool(replayed["unequal"])
+    assert len(replayed["unequal"]) == replayed["unequal_decisions"] < replayed["decisions"]
+    for decision in replayed["unequal"]:
+        assert decision["recorded"] | {"headroom_bps": 0} == decision["again"]
 
 
 def start_released(rig, released, folder):

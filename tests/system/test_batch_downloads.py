@@ -51,11 +51,11 @@ def test_a_service_stays_fast_beside_fetches_and_bursts(load, shaper):
 
 
 @pytest.mark.timeout(600)
-def test_bursts_on_a_zones_link_delay_a_service_in_at_most_one_run_of_ten():
+def test_bursts_on_a_zones_link_delay_a_service_in_none_of_ten_runs():
     load = Load(ZONE, Work.GATHERS, Neighbour.BURSTY, Level.L2)
     outcomes = rack.measure(load, TC, seeds=10).outcomes
     p99s_ms = sorted(1000 * outcome.delays[open_loop.MEDIUM_BYTES].percentile_s(99) for outcome in outcomes)
-    assert p99s_ms[8] <= BATCH_DOWNLOADS[load][open_loop.MEDIUM_BYTES], p99s_ms
+    assert p99s_ms[-1] <= BATCH_DOWNLOADS[load][open_loop.MEDIUM_BYTES], p99s_ms
 
 
 @on_both

@@ -3,7 +3,6 @@
 The clock is simulated, so times can be asserted.
 """
 
-import contextlib
 from dataclasses import replace
 from statistics import median
 
@@ -16,24 +15,21 @@ from bench.service.shapers import BACKENDS, Setup, shaped
 from bench.windows.cases import JITTER, LOSS, PAUSING_READER_IN_L1, SWAPS
 from bench.windows.running import measure
 from netqos.model.levels import Direction, Level
-from netqos.rig.bpffs import backend_sections
-from netqos.rig.daemon import document, running
 from netqos.rig.meter import TCP, Meter
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood, arriving
 from netqos.testing.states import M
-from testbed.namespaces import open_loop
 from testbed.namespaces.batch_jobs import Job, batch_job, batch_jobs
 from testbed.namespaces.hop_line import add_line, network_for
-from testbed.namespaces.rack_lines import Line, add_rack_line, set_path
+from testbed.namespaces.rack_lines import set_path
 from testbed.rates import about, assert_rates
 from testbed.waiting import pause
+from tests.system.download_node import node, serve
 from tests.system.window_node import windows_of
 
 pytestmark = [pytest.mark.kernel("virtual-time"), pytest.mark.serial]
 
 on_both = pytest.mark.parametrize("backend", BACKENDS.values())
-LEVELS = {"service": Level.L1, "job": Level.L2}
 
 
 @pytest.mark.parametrize("shaper", BACKENDS)
@@ -58,25 +54,6 @@ def test_a_job_takes_at_most_a_tenth_longer(case, backend):
     (without_windows,) = measure(case, backend, has_windows=False, seeds=1)
     with_windows = measure(case, backend, seeds=seeds)[-1]
     assert 1.1 * sum(with_windows.rates_bps) >= sum(without_windows.rates_bps)
-
-
-def serve(rig, seconds):
-    demand = open_loop.Demand(direction=Direction.RX, rate_bps=M, sizes={open_loop.SMALL_BYTES: 1})
-    with open_loop.serving(demand, [rig.pod("service")], rig.wire, seed=0, seconds=seconds) as service:
-        return service.result().delays[open_loop.SMALL_BYTES]
-
-
-@contextlib.contextmanager
-def node(backend, total_bps, *, line_percent=102, round_trip_us=1000):
-    """Provide a rig whose link has a queue of 40 ms, and its daemon."""
-    line_bps = total_bps * line_percent // 100
-    line = Line(kind="line", rate_bps=line_bps, round_trip_us=round_trip_us, buffer_bytes=total_bps // 200)
-    with Rig(tuple(LEVELS), network=network_for(total_bps)) as rig, backend_sections(backend) as sections:
-        add_rack_line(rig, line)
-        node_settings = {"bandwidth": {"tx": total_bps, "rx": total_bps}, "hostIngress": "auto"}
-        with running(rig, document(rig, LEVELS, node=node_settings, **sections)) as daemon:
-            serve(rig, 3)
-            yield rig, daemon
 
 
 @on_both

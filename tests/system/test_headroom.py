@@ -19,7 +19,6 @@ from netqos.rig.networks import Network
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, UdpFlood
 from testbed.namespaces.batch_jobs import Job, batch_job
-from testbed.namespaces.bursts import delays_in_bursts
 from testbed.namespaces.hop_line import add_line
 from testbed.namespaces.ordinary_node import running_agent
 from testbed.namespaces.thin_flows import HEARTBEAT, thin_flow
@@ -222,26 +221,6 @@ def test_a_few_steady_downloads_lose_next_to_nothing(datapath, job, line_bps):
     with node(datapath, line_bps=line_bps) as daemon, downloading(daemon.rig, job):
         pause(2)
         assert statistics.mean(sampled(lambda: ingress(daemon)["headroom_bps"], 3)) < 0.03 * TOTAL_BPS
-
-
-@on_tc
-@pytest.mark.parametrize("every_s", [1, 4, 9], ids=["fast loop", "calm loop", "rare bursts"])
-def test_a_service_does_not_wait_from_a_jobs_third_burst_on_and_no_headroom_counts_in_a_pause(
-    datapath, every_s
-):
-    with node(datapath, has_service=False) as daemon:
-        rig, service = daemon.rig, daemon.rig.pod("service")
-        job = BURSTS._replace(every_s=every_s)
-        with thin_flow(rig.wire, service, service.address, HEARTBEAT._replace(gap_s=0.01)) as ask:
-            ask(3).result()
-            bursts = delays_in_bursts(rig, job, ["batch1"], ask, bursts=4, line_bps=LINE_BPS)
-            assert max(burst.percentile_s(50) for burst in bursts[2:]) < 0.005
-            ask(120)
-            wait_until(lambda: ingress(daemon)["headroom_bps"] == 0)
-            assert withholds(rig)
-            pause(0.5)  # so that the steady download counts as a new load
-            with downloading(rig, Job(1)):
-                wait_until(lambda: not withholds(rig), timeout_s=5)
 
 
 @on_tc

@@ -85,9 +85,8 @@ def test_a_pull_and_a_volume_are_bounded_and_nothing_takes_the_programs_for_fore
         assert is_left_alone(rig, port=6443)
         before = shaped_bytes(daemon)
         with checked_download(rig.node, rig.wire, rig.wire.address, port=PULL) as pull:
-            pull.window_after(5_000_000)
+            assert pull.window_after(5_000_000) < LOW_BYTES
             wait_until(lambda: shaped_bytes(daemon) > before + 4_500_000)
-            wait_until_lowered(pull)
 
         complaints = doctors_complaints(rig, daemon)
         status = daemon.client.get("/v1/status")
@@ -107,14 +106,13 @@ def test_a_bounded_pull_stays_in_its_class_although_its_keep_alives_have_no_sock
         daemon.start(timeout_s=120)
         expect_bounded(rig, port=PULL)
         with checked_download(rig.node, rig.wire, rig.wire.address, port=PULL) as pull:
-            wait_until_lowered(pull)
+            assert pull.window_after() < LOW_BYTES
             pause(1)  # the daemon caches its counters
             before = shaped_bytes(daemon)
-            pull.window_after(payload_bytes)
+            assert pull.window_after(payload_bytes) < LOW_BYTES
             wait_until(
                 lambda: shaped_bytes(daemon) - before > payload_bytes * 1514 / 1448 - 2 * THIN_BURST_BYTES
             )
-            wait_until_lowered(pull)
 
 
 def test_host_ingress_off_leaves_the_hosts_connections_alone():

@@ -9,6 +9,8 @@ from typing import NamedTuple
 import pytest
 import yaml
 
+from bench.downloads import mixed
+from bench.service.shapers import BACKENDS
 from netqos.model.levels import Direction, Level
 from netqos.rig.daemon import workload
 from netqos.rig.node import Rig
@@ -52,6 +54,7 @@ class Load(NamedTuple):
     min_job_percent: float = 82
     distance_ms: int = 0
     has_windows: bool = True
+    settling_s: int = 3
 
     @property
     def direction(self):
@@ -62,7 +65,10 @@ LOADS = {
     "uploads": Load("job", Job(8, is_upload=True), max_p95_ms=2, min_job_percent=92),
     "uploads in its level": Load("neighbour", Job(8, is_upload=True), max_p95_ms=2, min_job_percent=92),
     "downloads": Load("job", Job(16, object_bytes=M, seed=0), max_p95_ms=2.5),
-    "downloads in its level": Load("neighbour", Job(8, object_bytes=4 * M, seed=0), max_p95_ms=7),
+    # This kernel cannot adopt a connection, so those that began before the pod was found heavy must end first.
+    "downloads in its level": Load(
+        "neighbour", Job(8, object_bytes=4 * M, seed=0), max_p95_ms=3, settling_s=8
+    ),
     "a distant download": Load("job", Job(4, "bbr", port=HTTPS), max_p95_ms=2.5, distance_ms=20),
     "downloads that only headroom holds": Load(
         "job", Job(32), max_p95_ms=4, min_job_percent=75, has_windows=False
@@ -97,8 +103,8 @@ def enforcing(rig, backend, **more):
 
 
 def serve_beside(rig, load):
-    """Return the service's times from 3 s after the job's start, and the job's percentage of the total."""
-    alone_s, settling_s, measured_s = 3, 3, 4
+    """Return the service's times once the job has settled, and the job's percentage of the total."""
+    alone_s, settling_s, measured_s = 3, load.settling_s, 4
     requests = open_loop.Demand(direction=load.direction, rate_bps=M, sizes={open_loop.SMALL_BYTES: 1})
     runner = rig.node if load.runner == HOST else rig.pod(load.runner)
     if load.distance_ms:
@@ -131,6 +137,14 @@ def test_a_service_stays_fast_and_the_job_gets_the_rest(load, backend):
     print(f"p95 {1000 * times.percentile_s(95):.1f} ms, and the job has {job_percent:.0f}%")
     assert 1000 * times.percentile_s(95) <= load.max_p95_ms
     assert job_percent >= load.min_job_percent
+
+
+@pytest.mark.parametrize("shaper", BACKENDS)
+def test_a_service_stays_fast_beside_a_volume_and_a_job_at_once(shaper):
+    """If both grew their windows on the full link, the service would wait 43 ms."""
+    (run,) = mixed.measure([mixed.VOLUME, mixed.POD_IN_L2], shaper, seeds=1)
+    assert run.p95_ms <= 5
+    assert min(run.job_percents) >= 28
 
 
 @on_both

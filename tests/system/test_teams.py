@@ -14,7 +14,6 @@ from netqos.rig.daemon import netqosctl
 from netqos.rig.node import Rig
 from netqos.rig.traffic import Datagrams, Traffic
 from netqos.testing.states import G, M
-from netqos_ebpf.backend import PART_LIFETIME_S
 from testbed.namespaces import open_loop
 from testbed.namespaces.batch_jobs import Job, batch_jobs
 from testbed.namespaces.hop_line import network_for
@@ -65,7 +64,7 @@ def test_a_small_team_gets_its_part_and_lends_what_it_does_not_need(direction, s
     assert min(result.both_percent, result.alone_percent, result.beside_stream_percent) >= 93
     assert result.stream_percent >= 99
     assert result.light_p99_ms <= 4
-    if direction is RX:  # windows that grow too far when the part ends make this 35 ms
+    if direction is RX:  # windows that grow too far when the small team stops make this 35 ms
         assert result.light_p99_after_stop_ms <= 20
 
 
@@ -91,8 +90,7 @@ def test_weights_limits_and_the_other_levels_guarantee_hold_together(backend):
 
 
 @on_both
-def test_a_part_that_swings_across_280m_changes_no_qdisc_and_moves_no_class(backend):
-    """From that rate down, the leaves below a shared limit split their GSO packets."""
+def test_the_teams_follow_their_levels_rate_which_changes_no_qdisc_and_moves_no_class(backend):
     service = team("service", 1, Level.L1)
 
     def structure():
@@ -116,6 +114,22 @@ def test_a_part_that_swings_across_280m_changes_no_qdisc_and_moves_no_class(back
             assert structure() == before
         assert_after(3, counting, halves(G))
         assert structure() == before
+
+
+@on_both
+def test_a_team_that_fetches_now_and_then_leaves_the_level_used(backend):
+    """A ceiling for the steady team would leave 40% of the link idle."""
+    total_bps = 98 * M
+    steady, fetching = team("steady", 4), team("fetching", 1)
+    fetches = Job(1, object_bytes=2_500_000, every_s=2)
+    with (
+        node(backend, steady | fetching, total_bps=total_bps) as (rig, _),
+        meter(rig, RX) as counting,
+        jobs(rig, steady, RX),
+        batch_jobs([(fetches, [rig.pod("fetching0")])], rig.wire),
+    ):
+        expected = {(*steady, *fetching): at_least(0.9 * total_bps)}
+        assert_rates(counting, expected, settle_s=6, windows=2, window_s=4)
 
 
 def with_rules(namespace, level, direction, *rules):
@@ -178,7 +192,7 @@ def test_the_hosts_downloads_count_as_one_namespace(backend, small_pods):
         assert_after(7, counting, dict.fromkeys(map(tuple, (large, small)), about(TOTAL_BPS / 3, 0.15)))
 
 
-def test_with_ebpf_a_light_pods_bursts_of_requests_do_not_wait_for_its_teams_part():
+def test_with_ebpf_a_light_pods_bursts_of_requests_do_not_wait_for_its_teams_busy_pods():
     """One reply that joined the queue of the twenty busy pods would hold the next ones there, for 100 ms each."""
     requests = open_loop.Demand(direction=TX, rate_bps=400_000, sizes={open_loop.SMALL_BYTES: 1})
     with (
@@ -192,8 +206,7 @@ def test_with_ebpf_a_light_pods_bursts_of_requests_do_not_wait_for_its_teams_par
         assert load.result().delays[open_loop.SMALL_BYTES].percentile_s(99) < 0.004
 
 
-def test_with_ebpf_the_end_of_a_part_does_not_delay_a_service():
-    """If the part's queue left at once, it would stay in the line's queue for over a second."""
+def test_with_ebpf_a_team_that_stops_does_not_delay_a_service():
     service = team("service", 1, Level.L1)
     requests = open_loop.Demand(direction=TX, rate_bps=M // 5, sizes={open_loop.SMALL_BYTES: 1})
     with (
@@ -208,8 +221,7 @@ def test_with_ebpf_the_end_of_a_part_does_not_delay_a_service():
 
 
 @on_both
-def test_a_part_is_not_taken_for_a_pause_between_bursts(backend):
-    """The burst makes the headroom stand by. It would slow the stream, and the parts' swings would keep it for good."""
+def test_a_stream_keeps_its_rate_beside_a_large_team_that_begins_with_a_burst(backend):
     requests = open_loop.Demand(direction=RX, rate_bps=M // 5, sizes={open_loop.SMALL_BYTES: 1})
     stream = Datagrams(rate_bps=TOTAL_BPS // 3, segments=1)
     with (
@@ -231,8 +243,7 @@ def test_a_part_is_not_taken_for_a_pause_between_bursts(backend):
                 assert_after(0, counting, expected)
 
 
-def test_receive_windows_follow_a_part_so_that_no_more_waits_on_the_node():
-    """About 100 kB wait for each pod, as without parts. Windows for the whole level would make that 1.5 MB in all."""
+def test_receive_windows_follow_the_weights_so_that_little_waits_on_the_node():
 
     def backlog_bytes():
         pause(0.1)
@@ -247,7 +258,7 @@ def test_receive_windows_follow_a_part_so_that_no_more_waits_on_the_node():
 
 
 @on_both
-def test_explain_names_the_part_and_no_part_outlasts_its_agent(backend):
+def test_explain_names_the_part_and_a_killed_agent_leaves_no_ceiling(backend):
     with node(backend, LARGE | SMALL) as (rig, daemon), meter(rig, TX) as counting, jobs(rig, LARGE, TX):
         with jobs(rig, SMALL, TX):
             assert_after(4, counting, halves())
@@ -255,6 +266,8 @@ def test_explain_names_the_part_and_no_part_outlasts_its_agent(backend):
             assert re.search(
                 r"held back by its namespace's part of L2, which is \S+ now, while small uses", explained
             )
+            for command in (["status"], ["top", "--count", "1"]):
+                assert "shared by namespace" in rig.node.run(netqosctl(daemon, command)).stdout
             limit = daemon.client.get("/v1/explain/large1")["pod"]["limits"]["egress"]
             assert (limit["held_by"], limit["part_bps"]) == ("level", pytest.approx(TOTAL_BPS / 2, rel=0.15))
             assert not daemon.client.get("/v1/explain/small0")["pod"]["limits"]["egress"]["part_bps"]
@@ -264,19 +277,6 @@ def test_explain_names_the_part_and_no_part_outlasts_its_agent(backend):
             daemon.start()
             assert_after(4, counting, halves())
             daemon.kill()
+            assert_after(1, counting, halves())
 
-        # With tc, the ceiling stays until the next start. With ebpf, the start comes before it expires.
-        daemon.start()
-        assert_after(0.5, counting, BY_POD)
-
-
-def test_with_ebpf_the_parts_of_a_killed_agent_expire():
-    with (
-        node("ebpf", LARGE | SMALL) as (rig, daemon),
-        meter(rig, TX) as counting,
-        jobs(rig, LARGE | SMALL, TX),
-    ):
-        assert_after(4, counting, halves())
-        daemon.kill()
-        pause(PART_LIFETIME_S)
-        assert_after(1, counting, BY_POD)
+        assert_after(0.5, counting, {tuple(LARGE): at_least(0.93 * TOTAL_BPS)})

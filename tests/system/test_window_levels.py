@@ -127,8 +127,9 @@ def test_the_hosts_download_is_bounded_from_its_start_and_only_beside_a_service(
         expect_low_window(rig.node, rig.wire, rig.wire.address, port=port)
         pause(7)  # until that download is forgotten
         with checked_download(rig.node, rig.wire, rig.wire.address, port=port) as download:
-            # On a busy machine this reader pauses, which can raise the window again.
-            assert min(download.window_after(100_000) for _ in range(7)) < LOW_BYTES
+            windows = [download.window_after(100_000) for _ in range(7)]
+            # On a busy machine this reader pauses, which can raise a volume's window again.
+            assert (windows[-1] if port == 443 else min(windows)) < LOW_BYTES
 
             def is_explained():
                 download.window_after()

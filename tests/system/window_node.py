@@ -69,7 +69,7 @@ def expect_low_window(pod, peer, address, **options):
 
 
 def wait_until_lowered(download):
-    """Outside L2, one sample is not enough: a reader that pauses on a busy machine gets a large window for 2 s."""
+    """Except for L2 and pulls, one sample is not enough: a reader that pauses gets a large window for 2 s."""
     wait_until(lambda: download.window_after() < LOW_BYTES)
 
 

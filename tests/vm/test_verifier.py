@@ -40,17 +40,9 @@ def test_no_program_exceeds_the_budget(version, capfd):
     assert max(int(count) for _, count in counts) <= BUDGET, counts
 
 
-def test_windows_respect_the_conntrack_of_the_oldest_kernel_and_adopt_its_connections(capfd):
-    command = [sys.executable, "-m", "pytest", "-q", "tests/system/test_window_hazards.py"]
-    exit_code = qemu.run(kernels.fetched("5.10"), command)
-    output = capfd.readouterr().out
-    assert exit_code == 0, output
-    assert "1 passed" in output
-
-
-def test_windows_cause_no_reset_at_a_nat_gateway_with_the_oldest_kernel(capfd):
-    tests = ["tests/system/test_window_gateways.py", "-k", "strict_gateway"]
+def test_windows_cause_no_reset_on_the_node_or_a_nat_gateway_with_the_oldest_kernel(capfd):
+    tests = ["tests/system/test_window_conntrack.py", "-k", "strict"]
     exit_code = qemu.run(kernels.fetched("5.10"), [sys.executable, "-m", "pytest", "-q", *tests])
     output = capfd.readouterr().out
     assert exit_code == 0, output
-    assert "1 passed" in output
+    assert "3 passed" in output

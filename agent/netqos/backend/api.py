@@ -15,12 +15,13 @@ from dataclasses import dataclass, field
 from pathlib import PurePath
 from typing import NamedTuple, Protocol, runtime_checkable
 
-from netqos.model.desired import DesiredState, Parts
+from netqos.model.desired import DesiredState
 from netqos.model.health import Finding
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level, PerLevel
 from netqos.model.plan import ApplyResult, ObservedState, Plan
 from netqos.model.traffic import Unit, UnitSample, Written
+from netqos.model.weights import Weights
 
 API_VERSION = 1
 
@@ -272,13 +273,13 @@ class Balancing(Protocol):
 
 @runtime_checkable
 class Dividing(Protocol):
-    """A backend that can hold a team to its part of a full level (`DesiredPod.team`)."""
+    """A backend that can share a full level among its pods by weight."""
 
-    async def set_parts(self, parts: Parts) -> None:
-        """Give exactly these teams a ceiling, and lift all others. That must show neither in plans nor as drift.
+    async def set_weights(self, weights: Weights) -> None:
+        """Give these pods their weights, and all others a weight of 1. That must show neither in plans nor as drift.
 
-        The agent calls this about once a second while the levels are shared by namespace, and without any part when
-        it starts and before it stops. A part is below its team's shared limit, and changes nothing but a rate.
+        The agent calls this about once a second while the levels are shared by namespace, and without any weight when
+        it starts and before it stops.
         """
         ...
 

@@ -77,7 +77,7 @@ def packet_rates_ignored(desired: DesiredState, backend: str, reason: str, hint:
 
 
 def extras_ignored(desired: DesiredState, backend: str) -> list[Finding]:
-    """Report that a backend implements no packet rates, bursts, shared limits, parts or marks."""
+    """Report that a backend implements no packet rates, bursts, shared limits, weights or marks."""
     reason = "this backend does not support them"
     hint = "use the tc or ebpf backend"
     findings = packet_rates_ignored(desired, backend, reason, hint)
@@ -88,7 +88,7 @@ def extras_ignored(desired: DesiredState, backend: str) -> list[Finding]:
         message = f"not enforced: the shared limits of {_first_of(names)}; {reason}"
         findings.append(warning("shared-limits-ignored", f"backend {backend}", message, hint=hint))
     if desired.shares_by_namespace:
-        message = f"not enforced: the namespaces' parts (policy.shareBy); {reason}"
+        message = f"not enforced: sharing by namespace (policy.shareBy); {reason}"
         findings.append(warning("shared-limits-ignored", "policy.shareBy", message, hint=hint))
     return findings + marks.not_written(desired, f"the {backend} backend does not mark packets", hint)
 

@@ -28,7 +28,7 @@ from netqos.engine.pods.cache import FinishedPod, PodCache
 from netqos.engine.pods.cni import blocked_findings
 from netqos.engine.pods.resolve import NO_RULES, PodContext
 from netqos.engine.pods.rule_budget import final_rules, sort_unique_pods
-from netqos.engine.pods.shared_limits import undivided_levels, without_levels
+from netqos.engine.pods.shared_limits import without_levels
 from netqos.model.composed import Composition, LastGood
 from netqos.model.desired import Band, DesiredDirection, DesiredState
 from netqos.model.health import Finding
@@ -136,7 +136,6 @@ def compose(  # noqa: PLR0913 - one argument per source, plus the saved state
             *baseline_findings,
             *ineffective_auto_findings(uplinks, settings),
             *(without_levels(settings, directions) if complete else ()),
-            *undivided_levels(settings, state),
             *duplicates,
             *rules.findings,
         ),

@@ -6,7 +6,6 @@ state needs no work. Bandwidths are bits per second.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -14,7 +13,7 @@ from netqos.model.ids import CgroupPath, IfName, PodUid
 from netqos.model.inputs import NO_LIMITS, Tunnel
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
 from netqos.model.routing import RoutedRule
-from netqos.model.rules import Rule, level_of
+from netqos.model.rules import Rule
 
 MAX_OVERLOADING_PODS = 8
 """The highest `DesiredState.overloading_pods`. From this many pods on, each gets the shortest long queue."""
@@ -86,16 +85,10 @@ class DesiredUplink:
 
 
 class Team(NamedTuple):
-    """The traffic of one namespace in one level. It can have a shared limit, and a part of that level."""
+    """The traffic of one namespace in one level. It can have a shared limit."""
 
     namespace: str
     level: Level
-
-
-Parts = PerDirection[Mapping[Team, int]]
-"""The present ceilings of the teams that would take more than their part of a full level. They are in no plan."""
-
-NO_PARTS: Parts = PerDirection(tx={}, rx={})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -152,18 +145,9 @@ class DesiredPod:
         return namespace if separator else self.uid
 
     @property
-    def levels(self) -> set[Level]:
-        """The pod's level, and those to which its rules move traffic."""
-        return {self.level}.union(
-            level_of(rule, self.level, self.limits_bps[direction])
-            for direction in Direction
-            for rule in self.rules[direction]
-        )
-
-    def team(self, level: Level) -> Team | None:
-        """Return the team of the pod's traffic in a level, if that can have a shared limit or a part."""
-        has_shared_limit = self.shared_limit is not None and level is self.level
-        return Team(self.namespace, level) if self.weight or has_shared_limit else None
+    def team(self) -> Team | None:
+        """The team with which the pod shares a limit, if any."""
+        return None if self.shared_limit is None else Team(self.namespace, self.level)
 
     def shared_bps(self, direction: Direction) -> int | None:
         """Return the shared limit in one direction."""
@@ -257,22 +241,13 @@ class DesiredState:
 
     @property
     def teams(self) -> dict[Team, list[DesiredPod]]:
-        """The pods of each team that can have a shared limit or a part."""
-        pods_by_team: dict[Team, list[DesiredPod]] = {}
-        for pod in self.pods:
-            for level in sorted(pod.levels, key=lambda level: level.value) if pod.team(pod.level) else ():
-                if team := pod.team(level):
-                    pods_by_team.setdefault(team, []).append(pod)
-        return pods_by_team
+        """The pods of each team that has a shared limit."""
+        return {Team(limit.namespace, limit.level): pods for limit, pods in self.shared_limits.items()}
 
     @property
     def shares_by_namespace(self) -> bool:
-        """Whether the teams get parts of a full level."""
+        """Whether a full level is shared among the namespaces, and not among the pods."""
         return any(pod.weight for pod in self.pods)
-
-    def has_one_total(self, direction: Direction) -> bool:
-        """Check that all uplinks share one total. Otherwise a level can be full on one, and have room on another."""
-        return len(self.uplinks) < 2 or all(uplink.pool_bps[direction] for uplink in self.uplinks)
 
     @property
     def lacks_uplink(self) -> bool:

@@ -5,18 +5,13 @@ from __future__ import annotations
 import enum
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level
 
 REST_OF_HOST_UID: Final = PodUid("host:unshaped")
 """The receiver for the host's connections that the backend does not shape. No pod or workload has this UID."""
-
-
-GROUP_KINDS: Final = 8
-MAX_TEAM_GROUPS: Final = 31
-"""A team with a part is a group of its own. The key of the nth is its level's `Group` plus n times `GROUP_KINDS`."""
 
 
 class Group(enum.IntEnum):
@@ -39,6 +34,14 @@ class Group(enum.IntEnum):
     def level(self) -> Level:
         """The level in which the group's traffic counts."""
         return Level.L0 if self >= Group.HOST else Level(self.value)
+
+
+class GroupRates(NamedTuple):
+    """The rates of `struct settings` in bpf/windows/maps.h, which `netqos.engine.windows.level_rates` estimates."""
+
+    level_bps: int
+    link_bps: int
+    sure_bps: int = 0
 
 
 class Treatment(enum.Enum):

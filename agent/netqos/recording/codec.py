@@ -1,8 +1,9 @@
 """Convert frozen values to JSON trees and back without loss.
 
 A dataclass becomes the list of its field values, an enum member its name, and a mapping a list of pairs. A tree
-carries no field names, so it can only be decoded with the same schema (see `schema_of`), apart from `ADDED_FIELDS`.
-Floats are exact, because Python's JSON encoder writes the shortest text that reads back as the same value.
+carries no field names, so it can only be decoded with the same schema (see `schema_of`), apart from `ADDED_FIELDS` and
+`DROPPED_FIELDS`. Floats are exact, because Python's JSON encoder writes the shortest text that reads back as the same
+value.
 """
 
 from __future__ import annotations
@@ -29,9 +30,20 @@ ADDED_FIELDS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
         "UnitState": ("headroom",),
     },
     "0.5.0": {"LoopPolicy": ("min_headroom_bps",)},
-    "0.6.0": {"HeadroomState": ("bursts", "standby_bps"), "LoopPolicy": ("keeps_headroom",)},
 }
 """The fields that each release appended to a type. Their defaults give the decisions of the earlier releases."""
+
+DROPPED_FIELDS: Mapping[str, tuple[str, ...]] = {
+    "HeadroomState": ("bursts: JobBursts", "standby_bps: int"),
+    "JobBursts": (
+        "load_since_s: float | None",
+        "busy_at_s: float",
+        "was_held_back: bool",
+        "standby_until_s: float",
+    ),
+    "LoopPolicy": ("keeps_headroom: bool",),
+}
+"""The fields that 0.6.0 to 0.10.0 wrote after the present ones. They are ignored."""
 
 _SCALARS: Mapping[Any, tuple[str, Callable[[object], bool]]] = {
     bool: ("true or false", lambda tree: type(tree) is bool),
@@ -142,7 +154,8 @@ def _record(kind: type, args: tuple[Any, ...]) -> Unpack:
     type_arguments = dict(zip(getattr(kind, "__parameters__", ()), args, strict=True))
     hints = get_type_hints(kind)
     parts = [(name, _unpacker(type_arguments.get(hints[name], hints[name]))) for name in _field_names(kind)]
-    lengths = range(len(parts) - len(_added_fields(kind, ADDED_FIELDS)), len(parts) + 1)
+    most_fields = len(parts) + len(DROPPED_FIELDS.get(kind.__name__, ()))
+    lengths = range(len(parts) - len(_added_fields(kind, ADDED_FIELDS)), most_fields + 1)
 
     def unpack_one(tree: object) -> object:
         if not isinstance(tree, list) or len(tree) not in lengths:

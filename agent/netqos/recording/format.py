@@ -28,7 +28,7 @@ from netqos.engine.control.state import LoopPolicy
 from netqos.errors import Rejected
 from netqos.model.texts import format_value
 from netqos.model.traffic import Decision, Unit, UnitSample
-from netqos.recording.codec import ADDED_FIELDS, pack, schema_of, unpack
+from netqos.recording.codec import ADDED_FIELDS, DROPPED_FIELDS, pack, schema_of, unpack
 
 DAMAGED_HINT = "the file was changed or is damaged; make another recording"
 MAX_LISTED = 5
@@ -52,7 +52,11 @@ def recording_schema(*, without: Sequence[str] = ()) -> dict[str, list[str]]:
 def _readable_schemas() -> list[dict[str, list[str]]]:
     """Return the schemas of this version and of all earlier ones."""
     releases = list(ADDED_FIELDS)
-    return [recording_schema(without=releases[first:]) for first in range(len(releases) + 1)]
+    present = recording_schema()
+    with_dropped = present | {
+        name: [*present.get(name, ()), *fields] for name, fields in DROPPED_FIELDS.items()
+    }
+    return [with_dropped, *(recording_schema(without=releases[first:]) for first in range(len(releases) + 1))]
 
 
 def schema_differences(recorded_forms: object) -> list[str]:

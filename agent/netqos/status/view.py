@@ -99,7 +99,8 @@ class BackendView:
 
     `operations` counts writes since startup by (verb, `ok` or `error`), and `repairs` the reconciles that repaired
     drift. `pending` counts the differences between desired and observed state by `PENDING_REASONS`. `raised_s` is
-    the monotonic time at which each finding of the plan appeared, by code and subject.
+    the monotonic time at which each finding of the plan appeared, by code and subject. A backend that `has_weights`
+    can share a level by namespace.
     """
 
     name: str
@@ -113,6 +114,7 @@ class BackendView:
     pending: Mapping[str, int] = field(default_factory=dict)
     modes: Mapping[Direction, str] = field(default_factory=dict)
     raised_s: Mapping[tuple[str, str], float] = field(default_factory=dict)
+    has_weights: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

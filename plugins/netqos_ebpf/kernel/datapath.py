@@ -16,6 +16,7 @@ from netqos.errors import NetqosError
 from netqos.linux.ebpf import libbpf
 from netqos.linux.ebpf.syscall import Descriptor, Map, attempting
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.model.weights import fixed_point
 from netqos_ebpf.kernel import layout, pins
 from netqos_ebpf.kernel.errors import OtherLayout
 from netqos_ebpf.kernel.hooks import Hooks
@@ -27,7 +28,6 @@ from netqos_ebpf.kernel.values import (
     CONTROL_SLOT,
     CRITICAL_SLOT,
     DOMAINS,
-    DOWNLOADS_QUEUE,
     DOWNLOADS_SLOT,
     FIRST_SLOT,
     HOST_SLOT,
@@ -105,7 +105,7 @@ class Datapath:
         self._verified_listing: list[dict[str, int]] | None = None
         self._maps = maps = {name: Map(descriptors[name]) for name in layout.MAPS if name in descriptors}
         self._rules = RuleStore(maps)
-        self._parts: dict[bytes, bytes] | None = None
+        self._weights: dict[bytes, bytes] | None = None
         self.hooks = Hooks(pinned, descriptors, use_tcx=use_tcx)
         self.uplinks = Table(maps["nq_uplinks"], _IFINDEX, _Codec(layout.encode_uplink, layout.decode_uplink))
         self.devices = Table(maps["nq_devices"], _IFINDEX, _SLOT_NUMBER)
@@ -210,26 +210,17 @@ class Datapath:
             value = layout.HEADROOM.pack(headroom_bps // 8, time.monotonic_ns() + round(lifetime_s * 1e9))
             self._maps["nq_headroom"].set(_domain_key(domain, Direction.RX), value)
 
-    def set_parts(self, parts_bps: Mapping[tuple[int, Direction], int], *, lifetime_s: float) -> None:
-        """Give exactly these shared queues a part, for a time. The first call also lifts those of another process."""
-        parts = self._maps.get("nq_parts")
-        if parts is None:
+    def set_weights(self, weights: Mapping[tuple[int, Direction], float]) -> None:
+        """Give exactly these slots a weight other than 1. The first call also resets those of another process."""
+        table = self._maps.get("nq_weights")
+        if table is None:
             return
-        now_ns = time.monotonic_ns()
-        if self._parts is None:
-            self._parts = {key: value for key, value in parts.items() if any(value)}
-        expires_ns = now_ns + round(lifetime_s * 1e9)
-        values = {
-            _key(queue, direction): layout.encode_part(queue, direction, bps, expires_ns=expires_ns)
-            for (queue, direction), bps in parts_bps.items()
-        }
-        # A lifted part keeps its entry, from which the programs move its backlog to the level.
-        lifted = {
-            key: layout.end_part(self._parts[key], now_ns) for key in self._parts.keys() - values.keys()
-        }
-        for key, value in (lifted | values).items():
-            parts.set(key, value)
-        self._parts = values
+        if self._weights is None:
+            self._weights = {key: value for key, value in table.items() if any(value)}
+        values = {_key(*slot): U32.pack(fixed_point(weight)) for slot, weight in weights.items()}
+        for key, value in (dict.fromkeys(self._weights, b"") | values).items() - self._weights.items():
+            table.set(key, value)
+        self._weights = values
 
     def slots(self) -> dict[int, Slot]:
         """Return the slots of pods and rules."""
@@ -289,9 +280,7 @@ class Datapath:
         slot = self._read_slot(DOWNLOADS_SLOT, b"", {})
         if not slot.by_flow:
             return None
-        return Downloads(
-            level=slot.level.rx, is_overloading=slot.is_overloading, may_have_part=slot.may_have_part
-        )
+        return Downloads(level=slot.level.rx, is_overloading=slot.is_overloading)
 
     def set_downloads(self, downloads: Downloads | None) -> None:
         """Shape the host's downloads, or stop doing so.
@@ -305,8 +294,6 @@ class Datapath:
             direction=Direction.RX,
             by_flow=downloads is not None,
             is_overloading=downloads is not None and downloads.is_overloading,
-            shared_queue=DOWNLOADS_QUEUE,
-            may_have_part=downloads is not None and downloads.may_have_part,
         )
         self._write_settings(DOWNLOADS_SLOT, slot)
 
@@ -386,7 +373,7 @@ class Datapath:
         shared = {
             direction: layout.encode_shared_limit(slot, direction)
             for direction in Direction
-            if slot.shared_bps[direction] or slot.may_have_part
+            if slot.shared_bps[direction]
         }
         for direction, value in values.items():
             if direction in shared:

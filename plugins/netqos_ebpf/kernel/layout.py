@@ -48,8 +48,6 @@ _POLICY: Final = struct.Struct("=10Q10Q")
 _SLOT: Final = struct.Struct("=QqQHBB???BQQ")
 _IS_USED = 1
 _IS_OVERLOADING = 2
-_HAS_SHARED_LIMIT = 1
-_MAY_HAVE_PART = 2
 _EXTRAS: Final = struct.Struct("=QqqQQ")
 _SHARED_LIMIT: Final = struct.Struct("=QqQQ")
 _UPLINK: Final = struct.Struct("=4B")
@@ -73,7 +71,7 @@ MAPS: Final = {
     "nq_extras": MapShape(ARRAY, 4, _EXTRAS.size, SLOTS * 2),
     "nq_queues": MapShape(ARRAY, 4, QUEUE.size, SLOTS * 2),
     "nq_shared": MapShape(ARRAY, 4, _SHARED_LIMIT.size, SLOTS * 2),
-    "nq_parts": MapShape(ARRAY, 4, _SHARED_LIMIT.size, SLOTS * 2),
+    "nq_weights": MapShape(ARRAY, 4, 4, SLOTS * 2),
     "nq_marks": MapShape(ARRAY, 4, _MARK.size, SLOTS),
     "nq_fair_queues": MapShape(ARRAY, 4, 768, DOMAINS * 8 + SLOTS * 2),
     "nq_calendars": MapShape(ARRAY, 4, 2048, DOMAINS * 8 + SLOTS * 2),
@@ -109,7 +107,7 @@ ADDED_MAPS: Final = frozenset(
         "nq_senders",
         "nq_headroom",
         "nq_shared",
-        "nq_parts",
+        "nq_weights",
         "nq_marks",
         "nq_fair_queues",
         "nq_calendars",
@@ -250,7 +248,7 @@ def encode_slot(slot: Slot, direction: Direction) -> bytes:
         *(_cost(limit_bps), horizon, _cost(minimum_bps), slot.parent),
         *(slot.level[direction].value, flags, slot.limits_local, slot.by_flow),
         bool(slot.packet_rate[direction] or slot.burst_bytes[direction]),
-        _HAS_SHARED_LIMIT * bool(slot.shared_bps[direction]) | _MAY_HAVE_PART * slot.may_have_part,
+        bool(slot.shared_bps[direction]),
         *(limit_bps or 0, minimum_bps or 0),
     )
 
@@ -275,33 +273,17 @@ def has_extras(value: bytes) -> bool:
 
 
 def encode_shared_limit(slot: Slot, direction: Direction) -> bytes:
-    """Encode one direction as a `struct shared_limit`. A slot that can only have a part has no more than its queue."""
+    """Encode one direction as a `struct shared_limit`."""
     limit_bps = check_range(
-        f"the shared limit of {slot.owner} in bit/s", slot.shared_bps[direction] or 0, 0, MAX_BPS
+        f"the shared limit of {slot.owner} in bit/s", slot.shared_bps[direction] or 0, 1, MAX_BPS
     )
     queue = check_range(f"the shared queue of {slot.owner}", slot.shared_queue, 1, SLOTS - 1)
-    horizon = _shared_horizon(limit_bps) if limit_bps else 0
+    horizon = _shared_horizon(limit_bps)
     return _SHARED_LIMIT.pack(_cost(limit_bps), horizon, index_of(queue, direction), limit_bps)
 
 
-def encode_part(queue: int, direction: Direction, part_bps: int, *, expires_ns: int) -> bytes:
-    """Encode a part as a `struct shared_limit`.
-
-    A new horizon makes the queue's calendar inexact for a while, so it changes only at each power of two of the rate.
-    """
-    check_range("a part in bit/s", part_bps, 1, MAX_BPS)
-    horizon = _shared_horizon(1 << (part_bps.bit_length() - 1))
-    return _SHARED_LIMIT.pack(_cost(part_bps), horizon, index_of(queue, direction), expires_ns)
-
-
-def end_part(value: bytes, now_ns: int) -> bytes:
-    """Return an encoded part that expires now, unless it has expired already."""
-    *settings, expires_ns = _SHARED_LIMIT.unpack(value)
-    return _SHARED_LIMIT.pack(*settings, min(expires_ns, now_ns))
-
-
 def _shared_horizon(rate_bps: int) -> int:
-    """Return the horizon of a shared limit or a part. One pod may fill half of it.
+    """Return the horizon of a shared limit. One pod may fill half of it.
 
     The level's horizon is too short on a fast link: a pod with many flows would fill it, and the others lose packets.
     """
@@ -364,7 +346,6 @@ def decode_slot(owner: bytes, tx: SlotSettings, rx: SlotSettings, mark: bytes = 
         by_flow=fields.rx[7],
         shared_bps=sharing.map(lambda pair: pair[1] or None),
         shared_queue=(sharing.tx[0] or sharing.rx[0]) // 2,
-        may_have_part=bool(fields.tx[9] & _MAY_HAVE_PART),
         is_overloading=bool((fields.tx[5] | fields.rx[5]) & _IS_OVERLOADING),
         mark=_decode_mark(mark),
     )

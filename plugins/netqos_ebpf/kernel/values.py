@@ -28,9 +28,6 @@ FIRST_SLOT: Final = 16
 DOMAINS: Final = 8
 """A domain is one set of three levels in each direction, for an uplink or a pool of uplinks."""
 
-DOWNLOADS_QUEUE: Final = SLOTS - 1
-"""The shared queue that holds the host's downloads to their part. The teams of pods have the lower numbers."""
-
 MAX_RULES: Final = 64
 """For one slot and direction."""
 
@@ -113,8 +110,7 @@ class Slot:
     the level. With `limits_local`, a pod's limits also cover its traffic with the node's other pods. With `by_flow`,
     the connections that it sends on are learned, and their ingress is shaped on the uplink. `owner` is free text of at
     most 64 bytes. Only a pod has a `packet_rate` and `burst_bytes`, which also cover its rules. All slots with
-    one `shared_queue`, a number from 1 to below `SLOTS`, stay within `shared_bps` together. Those that
-    `may_have_part` also stay within that queue's part (`Datapath.set_parts`). If a slot `is_overloading`,
+    one `shared_queue`, a number from 1 to below `SLOTS`, stay within `shared_bps` together. If a slot `is_overloading`,
     its ingress may wait for twice the horizon in mode HOLD. `mark` is the DSCP of its egress.
     """
 
@@ -130,18 +126,16 @@ class Slot:
     by_flow: bool = False
     shared_bps: PerDirection[int | None] = NO_LIMITS
     shared_queue: int = 0
-    may_have_part: bool = False
     is_overloading: bool = False
     mark: Mark | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Downloads:
-    """The settings of the host's downloads. The flags are as in a `Slot`, whose queue is `DOWNLOADS_QUEUE`."""
+    """The settings of the host's downloads. `is_overloading` is as in a `Slot`."""
 
     level: Level
     is_overloading: bool = False
-    may_have_part: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

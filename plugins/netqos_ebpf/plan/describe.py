@@ -101,7 +101,7 @@ def _spec(key: Key, spec: object) -> str:
     if isinstance(spec, Slot):
         return _slot(spec)
     if isinstance(spec, Downloads):
-        return ", ".join((spec.level.name, *_flags(spec)))
+        return ", ".join((spec.level.name, *[_OVERLOADING] * spec.is_overloading))
     if isinstance(spec, Uplink):
         return _uplink(spec)
     if isinstance(key, LookupKey):
@@ -140,10 +140,6 @@ def _policy(policy: Policy) -> str:
     return ", ".join(parts)
 
 
-def _flags(spec: Slot | Downloads) -> list[str]:
-    return [_OVERLOADING] * spec.is_overloading + ["shares its level by namespace"] * spec.may_have_part
-
-
 def _slot(slot: Slot) -> str:
     rates = [
         f"{direction.pod_word} {name} {format_bandwidth(value)}"
@@ -159,7 +155,7 @@ def _slot(slot: Slot) -> str:
     ]
     scope = ["also within the node"] if slot.limits_local else []
     scope += ["ingress by connection"] if slot.by_flow else []
-    scope += _flags(slot)
+    scope += [_OVERLOADING] * slot.is_overloading
     if slot.mark is not None and slot.mark.dscp is not None:
         scope.append(f"dscp {slot.mark.dscp}")
     return ", ".join((slot.owner, slot.level[slot.direction or Direction.TX].name, *rates, *scope))

@@ -15,10 +15,12 @@ from netqos.linux.network.topology import Device, Routes
 from netqos.linux.traffic_control.root_qdisc import Root
 from netqos.model.desired import DesiredPod, Team
 from netqos.model.health import Finding
+from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Direction
 from netqos.model.plan import ObservedState
 from netqos.model.traffic import Unit
-from netqos_ebpf.kernel.values import Mode, Program, Slot, SlotRule
+from netqos.model.weights import NO_WEIGHTS, Sharer, Weights
+from netqos_ebpf.kernel.values import DOWNLOADS_SLOT, Downloads, Mode, Program, Slot, SlotRule
 
 ROOT_HANDLE: Final = 0x4E530000
 FQ_LIMIT: Final = 20_000
@@ -270,6 +272,22 @@ class Layout:
     withheld: frozenset[int] = frozenset()
     displaced: frozenset[Key] = frozenset()
     findings: list[Finding] = field(default_factory=list)
+
+    def slot_weights(self, weights: Weights) -> dict[tuple[int, Direction], float]:
+        """Return the weight of each slot and direction whose traffic has one."""
+        sharers = {}
+        for number in (*self.pods, *self.rule_slots) if weights != NO_WEIGHTS else ():
+            pod_slot, _rule = self.rule_slots.get(number, (number, None))
+            if isinstance(slot := self.specs.get(SlotKey(number)), Slot):
+                sharers[number] = Sharer(self.pods[pod_slot].uid, slot.level.tx)
+        if isinstance(downloads := self.specs.get(DOWNLOADS), Downloads):
+            sharers[DOWNLOADS_SLOT] = Sharer(DOWNLOADS_UID, downloads.level)
+        return {
+            (number, direction): weights[direction][sharer]
+            for number, sharer in sharers.items()
+            for direction in Direction
+            if sharer in weights[direction]
+        }
 
     def add(self, key: Key, spec: object, *concerns: str) -> None:
         """Add an object on which these subjects depend."""

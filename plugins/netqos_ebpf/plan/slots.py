@@ -20,7 +20,6 @@ from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.rules import Rule, level_of
 from netqos_ebpf.kernel.values import (
-    DOWNLOADS_QUEUE,
     FIRST_SLOT,
     MAX_RULES,
     SLOTS,
@@ -124,36 +123,30 @@ def _allocate(owners: Sequence[str], existing: Mapping[str, int]) -> dict[str, i
 
 
 def _team_queues(pods: Sequence[DesiredPod], observed: Observed) -> dict[Team, int]:
-    """Number the teams' virtual queues. One that a pod or rule already uses in its level is kept; 0 means none is left.
+    """Number the teams' virtual queues. One that a pod already uses is kept; 0 means none is left.
 
     There are more numbers than slots, so that can only last until the next plan.
     """
     existing = {slot.owner: slot for slot in observed.slots.values() if slot.shared_queue}
     used = {slot.shared_queue for slot in existing.values()}
-    free = (number for number in range(1, DOWNLOADS_QUEUE) if number not in used)
+    free = (number for number in range(1, SLOTS) if number not in used)
     queues: dict[Team, int] = {}
     owners: dict[int, Team] = {}
-    for pod in (pod for pod in pods if pod.team(pod.level)):
-        slots = [existing[owner] for owner in (owner_of(pod), *_rule_owners(pod)) if owner in existing]
-        kept = {slot.level.tx: slot.shared_queue for slot in slots}
-        for level in Level:
-            if level in pod.levels and (team := pod.team(level)):
-                # 0.9.0 gave a rule its pod's queue, also in another level.
-                number = kept.get(level, 0)
-                is_own = owners.setdefault(number, team) == team
-                queues[team] = queues.get(team) or (number if is_own else 0)
+    for pod in pods:
+        if team := pod.team:
+            slot = existing.get(owner_of(pod))
+            number = slot.shared_queue if slot is not None and slot.level.tx is pod.level else 0
+            is_own = owners.setdefault(number, team) == team
+            queues[team] = queues.get(team) or (number if is_own else 0)
     return {team: number or next(free, 0) for team, number in queues.items()}
 
 
 def _in_team(slot: Slot, pod: DesiredPod, level: Level, layout: Layout) -> Slot:
-    """Give the slot of a pod or of its rule the queue of its team in a level, if it has one."""
-    team = pod.team(level)
-    if team is None or not layout.team_queues[team]:
+    """Put the slot of a pod or of its rule below the pod's shared limit, unless the slot is in another level."""
+    if pod.team is None or level is not pod.level or not layout.team_queues[pod.team]:
         return slot
-    shared_bps = pod.shared_limit.bps if pod.shared_limit is not None and level is pod.level else NO_LIMITS
-    return replace(
-        slot, shared_bps=shared_bps, shared_queue=layout.team_queues[team], may_have_part=pod.weight > 0
-    )
+    shared_bps = PerDirection(tx=pod.shared_bps(Direction.TX), rx=pod.shared_bps(Direction.RX))
+    return replace(slot, shared_bps=shared_bps, shared_queue=layout.team_queues[pod.team])
 
 
 def _needs_slot(pod: DesiredPod, direction: Direction, rule: Rule) -> bool:

@@ -84,11 +84,7 @@ def _add_downloads(desired: DesiredState, queues: QueuePlanner) -> bool:
     if obstacle and desired.has_only_pulls:
         queues.layout.findings += downloads_not_shaped(desired, obstacle.reason, obstacle.hint)
         return False
-    downloads = Downloads(
-        level=level,
-        is_overloading=DOWNLOADS_UID in desired.overloading,
-        may_have_part=desired.shares_by_namespace,
-    )
+    downloads = Downloads(level=level, is_overloading=DOWNLOADS_UID in desired.overloading)
     queues.layout.add(DOWNLOADS, downloads, DOWNLOADS_SUBJECT)
     return True
 

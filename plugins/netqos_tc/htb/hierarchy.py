@@ -22,8 +22,10 @@ class Hierarchy:
     def __init__(self, tree: Tree) -> None:
         """`tree` must have levels."""
         self._tree = tree
-        self.parts = frozenset[int]()
-        """The minors of the classes whose ceiling is a team's part."""
+        self.weights: Mapping[int, float] = {}
+        """The leaves whose weight is above 1. `classes` has their planned quanta."""
+        self.weighted_levels = frozenset[int]()
+        """The minors of their levels."""
 
     @property
     def mtu(self) -> int:
@@ -56,18 +58,15 @@ class Hierarchy:
             sums.update(dict.fromkeys(path, self.classes[leaf].rate))
         return sums
 
-    def with_parts(self, classes: Mapping[int, ClassSpec]) -> Hierarchy:
-        """Return the tree as it is while these classes have their parts as ceilings.
-
-        The leaf of the host's downloads stays as planned, because its part must not look like a pod's limit.
-        """
-        team_classes = {minor: spec for minor, spec in classes.items() if minor in self.leaf_rates}
-        if not team_classes:
+    def with_weights(self, weights: Mapping[int, float]) -> Hierarchy:
+        """Return the tree as it is while these leaves have a weight."""
+        own = {leaf: weight for leaf, weight in weights.items() if leaf in self.ancestors}
+        if not own:
             return self
-        divided = copy.copy(self)
-        divided.classes = {**self.classes, **team_classes}
-        divided.parts = frozenset(team_classes)
-        return divided
+        weighted = copy.copy(self)
+        weighted.weights = own
+        weighted.weighted_levels = frozenset(self.ancestors[leaf][-1] for leaf in own)
+        return weighted
 
     def is_limited(self, leaf: int) -> bool:
         """Check whether a leaf has a lower ceiling than its level: its own limit, its pod's or its shared limit."""

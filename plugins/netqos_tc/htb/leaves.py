@@ -308,7 +308,7 @@ class LeafFactory:
         ]
         for rule_class in pod_classes.rule_classes:
             if rule_class.level is not pod_classes.level:
-                parent = self.kind.class_id(rule_class.team_minor or handles.LEVELS[rule_class.level])
+                parent = self.kind.class_id(handles.LEVELS[rule_class.level])
                 specs |= self._rule_leaf(
                     rule_class, self._rule_bps(rule_class), parent=parent, limit_bps=limit_bps
                 )

@@ -7,7 +7,7 @@ rate*, which HTB serves before the turns.
 
 - A leaf *waits* if it drops packets or has a backlog. Its *recent rate* is its peak rate, fading over a few seconds.
 - A level or a class with a limit is *full* if it has reached its guarantee or limit, and a leaf below it waits.
-- The *share* of a full class is the rate that a busy leaf gets in it.
+- The *share* of a full class is the rate that a busy leaf of weight 1 gets in it.
 - A leaf is *light* if its recent rate is below three quarters of its share (`LIGHT_SHARE`).
 - A leaf *works in bursts* if it has paused after a large transfer, until it sends for a few seconds without a pause.
 - The *shortfall* of a leaf with a limit is how far it is below its share. A low limit gives the leaf a short queue or
@@ -30,7 +30,7 @@ from itertools import pairwise
 from statistics import fmean
 from typing import Final, NamedTuple
 
-from netqos.engine.usage.light import LIGHT_SHARE, busy_rate
+from netqos.engine.usage.light import LIGHT_SHARE, unit_rate
 from netqos_tc.htb.hierarchy import Hierarchy
 from netqos_tc.model import handles
 
@@ -50,7 +50,7 @@ HOLD_S: Final = 4.0
 KEEP_S: Final = 60.0
 """A light leaf stays so for this long after its class was last full, so that it is ready for a job's next burst."""
 
-WEIGHTED: Final = frozenset({*handles.HOST_LEAVES, *handles.DOWNLOADS.values()})
+HOSTS_LEAVES: Final = frozenset({*handles.HOST_LEAVES, *handles.DOWNLOADS.values()})
 """The host's leaves, which have the share of several pods."""
 
 _NEAR_SHARE: Final = 0.25
@@ -129,7 +129,7 @@ def step(
     full_at_s |= dict.fromkeys(causes.values(), now_s)
 
     # 3. Measure the share in each full class, and remember it for the pauses between a job's bursts.
-    shares = {minor: _share(minor, rates_below[minor], traffic) for minor in full_at_s}
+    shares = {minor: _share(minor, tree, rates_below[minor], traffic) for minor in full_at_s}
     recent_shares = _recent_shares(history, shares, full_at_s, now_s=now_s, decay=decay)
 
     # 4. Compare each leaf with the lowest share above it, which is 0 if no class above it is full.
@@ -149,9 +149,11 @@ def step(
         if is_light:
             light_rates[leaf] = recent_rate
 
-        # A limit can shorten a leaf's turns. The leaf is due its share, or its limit if that is lower.
+        # A limit can shorten a leaf's turns. The leaf is due its share of the class that it waits for now, or its
+        # limit if that is lower. A shared limit that was full earlier says nothing of that share.
         if share and leaf in traffic and tree.is_limited(leaf):
-            shortfalls[leaf] = _shortfall(traffic[leaf], min(share, tree.classes[leaf].ceil))
+            due_rate = (shares[causes[leaf]] if leaf in causes else share) * tree.weights.get(leaf, 1)
+            shortfalls[leaf] = _shortfall(traffic[leaf], min(due_rate, tree.classes[leaf].ceil))
 
     return History(
         recent_rates=recent_rates,
@@ -228,13 +230,16 @@ def _cause_of_wait(leaf: int, tree: Hierarchy, rates_below: Mapping[int, Mapping
     return level if sum(rates_below[level].values()) >= REACHED * guarantee else None
 
 
-def _share(minor: int, leaf_rates: Mapping[int, float], traffic: Mapping[int, LeafTraffic]) -> float:
+def _share(
+    minor: int, tree: Hierarchy, leaf_rates: Mapping[int, float], traffic: Mapping[int, LeafTraffic]
+) -> float:
     """Return the share of a busy leaf below the full class `minor`, whose leaves sent at `leaf_rates`."""
     # A leaf's own rate is served first. Only the traffic beyond that rate is borrowed, by taking turns.
     borrowed_rates = {leaf: max(rate - traffic[leaf].own_rate, 0) for leaf, rate in leaf_rates.items()}
-    pod_rates = [rate for leaf, rate in borrowed_rates.items() if leaf not in WEIGHTED]
-    host_rates = [rate for leaf, rate in borrowed_rates.items() if leaf in WEIGHTED]
-    share_by_turns = busy_rate(pod_rates, host_rates=host_rates)
+    weights = {leaf: tree.weights.get(leaf, 1) for leaf in leaf_rates}
+    pod_rates = [(rate, weights[leaf]) for leaf, rate in borrowed_rates.items() if leaf not in HOSTS_LEAVES]
+    host_rates = [(rate, weights[leaf]) for leaf, rate in borrowed_rates.items() if leaf in HOSTS_LEAVES]
+    share_by_turns = unit_rate(pod_rates, host_rates=host_rates)
     is_level = minor in handles.INNER
     if is_level:
         return share_by_turns
@@ -242,7 +247,11 @@ def _share(minor: int, leaf_rates: Mapping[int, float], traffic: Mapping[int, Le
     # Below a limit, own rates can be most of the traffic. So there the share is the mean rate, own rates
     # included, of the leaves that take turns.
     busy_from = LIGHT_SHARE * share_by_turns
-    busy_rates = [leaf_rates[leaf] for leaf, rate in borrowed_rates.items() if rate >= busy_from]
+    busy_rates = [
+        leaf_rates[leaf] / weights[leaf]
+        for leaf, rate in borrowed_rates.items()
+        if rate >= busy_from * weights[leaf]
+    ]
     return fmean(busy_rates) if busy_rates else share_by_turns
 
 
@@ -295,7 +304,7 @@ def _is_slowed_by_its_quantum(
     # Its turns are short if another active pod of its level has a larger quantum.
     level = tree.ancestors[leaf][-1]
     quantum = tree.classes[leaf].quantum or 0
-    pod_leaves = (other for other in traffic.keys() - WEIGHTED if tree.ancestors[other][-1] == level)
+    pod_leaves = (other for other in traffic.keys() - HOSTS_LEAVES if tree.ancestors[other][-1] == level)
     return any((tree.classes[other].quantum or 0) > quantum for other in pod_leaves)
 
 

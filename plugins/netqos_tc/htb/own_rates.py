@@ -10,9 +10,9 @@ which is added to the planned one. `netqos_tc.htb.light_leaves` finds both:
 - In any level, a low limit can give a leaf too short a queue to fill its turn. Such a leaf asks for a *top-up*: the
   rate that it lacks of its share.
 
-Not every light leaf gets an own rate. The host's leaves get none, nor do L2 leaves without a limit or a part, and each
-level admits only so many leaves. A leaf can also get less than it asks for, because of its ceiling or a parent's
-budget.
+Not every light leaf gets an own rate. The host's leaves get none, nor do L2 leaves without a limit, unless L2 has
+weights. Each level admits only so many leaves. A leaf can also get less than it asks for, because of its ceiling or
+a parent's budget.
 
 A leaf within its rate also ignores its parents. So each parent has a *budget* for all the rates below it: half of a
 level's guarantee, or the whole of a limit. The planned rates, which include the minimums of the pods' traffic rules,
@@ -39,13 +39,13 @@ import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Set
 from dataclasses import replace
+from itertools import accumulate
 from typing import Final, NamedTuple
 
-from netqos.engine.usage.parts import fair_rate
 from netqos.model.levels import Level
 from netqos_tc.htb import params
 from netqos_tc.htb.hierarchy import Hierarchy
-from netqos_tc.htb.light_leaves import WEIGHTED, History
+from netqos_tc.htb.light_leaves import HOSTS_LEAVES, History
 from netqos_tc.model import handles
 from netqos_tc.model.specs import ClassSpec
 
@@ -152,12 +152,12 @@ def _budget(parent: int, spec: ClassSpec) -> int:
 
 def _can_gain(leaf: int, tree: Hierarchy) -> bool:
     """Check whether a light leaf has a use for an own rate."""
-    if leaf in WEIGHTED:
+    if leaf in HOSTS_LEAVES:
         return False  # the host has separate leaves for its thin flows
-    # L2 is promised no short delay. But its pods must reach their limits, and a team's part must not lengthen their
-    # wait for a turn.
-    ancestors = tree.ancestors[leaf]
-    return ancestors[-1] != _L2 or tree.is_limited(leaf) or not tree.parts.isdisjoint(ancestors)
+    # L2 is promised no short delay. But its pods must reach their limits, and must not wait for the long turns of
+    # weighted pods.
+    level = tree.ancestors[leaf][-1]
+    return level != _L2 or tree.is_limited(leaf) or level in tree.weighted_levels
 
 
 def _request_rates(
@@ -247,7 +247,9 @@ def _fit(
 
 def _cap_highest(rates: Mapping[int, float], spare_rate: int) -> Mapping[int, float]:
     """Share `spare_rate` max-min fairly: the low rates stay, and the others get equal parts of the rest."""
-    cap = min(fair_rate(((rate, 1) for rate in rates.values()), spare_rate), spare_rate)
+    ordered = sorted(rates.values())
+    lower_sums = accumulate(ordered[:-1], initial=0.0)
+    cap = max((spare_rate - lower_sum) / (len(ordered) - count) for count, lower_sum in enumerate(lower_sums))
 
     # Round down, with eight steps to each doubling.
     cap = 2 ** (math.floor(8 * math.log2(cap)) / 8)

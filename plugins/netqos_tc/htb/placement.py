@@ -9,6 +9,7 @@ from functools import cached_property
 from netqos.model.desired import DesiredPod, DesiredState, Team
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction
+from netqos.model.weights import Sharer
 from netqos_tc.classifier import owners, packet_rates
 from netqos_tc.classifier.table import owner_of
 from netqos_tc.htb import rule_classes
@@ -39,11 +40,22 @@ class Placement:
         """Return the settings of a workload's leaf, with its place below its team's class."""
         pod = self.pods[leaf]
         member = Member.of(pod, direction)
-        team = pod.team(pod.level)
+        team = pod.team
         if team is None:
             return member
         shared = SharedClass(self.shared[team], pod.level, pod.shared_bps(direction))
         return replace(member, shared=shared)
+
+    @property
+    def sharers(self) -> dict[int, Sharer]:
+        """The workload and the level of each leaf, also of the rules' leaves."""
+        rules = {
+            rule_class.minor: Sharer(ruled_pod.pod.uid, rule_class.level)
+            for ruled_pod in self.ruled
+            for direction in Direction
+            for rule_class in ruled_pod.classes[direction].rule_classes
+        }
+        return {leaf: Sharer(pod.uid, pod.level) for leaf, pod in self.pods.items()} | rules
 
     @cached_property
     def sources(self) -> Mapping[int, tuple[str, ...]]:

@@ -19,7 +19,7 @@ from typing import Final
 from netqos.model.desired import DesiredPod, DesiredState, Team
 from netqos.model.health import Finding, warning
 from netqos.model.inputs import NO_LIMITS
-from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.quantities import format_bandwidth
 from netqos.model.rules import level_of
 from netqos_tc.classifier import packet_rates
@@ -40,17 +40,13 @@ _MIN_SHARE_BPS: Final = 1_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RuleClass:
-    """The leaf class of one rule. `item` is the rule's index; the minimum has already been admitted.
-
-    `team_minor` belongs to the class of the workload's team in the rule's level, and is 0 if there is none.
-    """
+    """The leaf class of one rule. `item` is the rule's index; the minimum has already been admitted."""
 
     item: int
     minor: int
     level: Level
     minimum_bps: int
     maximum_bps: int | None
-    team_minor: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -96,7 +92,7 @@ class RuledPod:
 class _Request:
     """A workload and the direction, index and level of each rule that needs a class.
 
-    `is_policed` is as in `PodClasses`, and `team_minors` has the class of its team in each level, or 0.
+    `is_policed` is as in `PodClasses`, and `shared_minor` is the class of its shared limit, or 0.
     """
 
     owner: str
@@ -104,12 +100,7 @@ class _Request:
     levels: tuple[tuple[Direction, int, Level], ...]
     exits: Exits
     is_policed: bool
-    team_minors: PerLevel[int]
-
-    @property
-    def shared_minor(self) -> int:
-        """The class of the workload's shared limit, or 0."""
-        return self.team_minors[self.pod.level] if self.pod.shared_limit else 0
+    shared_minor: int
 
     @property
     def has_group(self) -> bool:
@@ -149,7 +140,7 @@ def assign(
         or pod.packet_rates != NO_LIMITS
     ]
     above = {
-        ClassName(owner): _team_minor(pod, pod.level, shared) or handles.LEVELS[pod.level]
+        ClassName(owner): _shared_minor(pod, shared) or handles.LEVELS[pod.level]
         for owner, pod in claimed.items()
     }
     if not requests:
@@ -243,13 +234,12 @@ def _request(
         levels=tuple(levels),
         exits=exits if pod.packet_rates.tx or is_policed else NO_EXITS,
         is_policed=is_policed,
-        team_minors=PerLevel(*(_team_minor(pod, level, shared) for level in Level)),
+        shared_minor=_shared_minor(pod, shared),
     )
 
 
-def _team_minor(pod: DesiredPod, level: Level, shared: Mapping[Team, int]) -> int:
-    team = pod.team(level)
-    return 0 if team is None else shared.get(team, 0)
+def _shared_minor(pod: DesiredPod, shared: Mapping[Team, int]) -> int:
+    return 0 if pod.team is None else shared.get(pod.team, 0)
 
 
 def _replaced(
@@ -275,7 +265,7 @@ def _is_too_small(pod: DesiredPod, direction: Direction) -> bool:
 def _parent(request: _Request, level: Level, groups: Mapping[ClassName, int]) -> int:
     if level is request.pod.level:
         return groups[request.leaf]
-    return request.team_minors[level] or handles.LEVELS[level]
+    return handles.LEVELS[level]
 
 
 def _names(request: _Request) -> Iterator[ClassName]:
@@ -332,7 +322,6 @@ def _rule_classes(
                 level=level,
                 minimum_bps=rules[item].minimum_bps or 0,
                 maximum_bps=rules[item].maximum_bps,
-                team_minor=request.team_minors[level],
             )
 
 

@@ -11,9 +11,6 @@ the level and the pods' leaves. But a class within its rate ignores its parents,
 So the leaves are built as if their level's *band*, its guarantee and ceiling, ended at the limit. That also sizes their
 queues for the limit.
 
-A team's *part* of a full level is the ceiling of the same class, but changes every second. So nothing is planned for
-it, and without a shared limit the class has its level's ceiling. `netqos_tc.htb.parts` lowers that.
-
 Example: L1 is guaranteed 300 Mbit/s and may use 1 Gbit/s. A namespace in it has three pods and a shared limit of
 30 Mbit/s. The limit's class gets a ceiling of 30 Mbit/s. Its rate is only 256 bit/s, the lowest that a leaf can have
 (`params.smallest_leaf_bps`). An L1 leaf is planned at 1/8192 of its band's guarantee, but at no less than 8 kbit/s

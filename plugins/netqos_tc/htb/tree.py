@@ -103,10 +103,6 @@ def build_tree(
             below = factory_below(shared, factory, sharing, ruled)
             specs[ClassKey(parameters.ifindex, shared.minor)] = shared_class(shared, factory, below)
         _add_members(specs, below, sharing, ruled)
-    for rule_class in (rule_class for pod_classes in ruled_pods for rule_class in pod_classes.rule_classes):
-        key = ClassKey(parameters.ifindex, rule_class.team_minor)
-        if rule_class.team_minor and key not in specs:  # the team has no pod in this level
-            specs[key] = shared_class(SharedClass(key.minor, rule_class.level, None), factory, factory)
     has_policers = any(pod_classes.is_policed for pod_classes in ruled_pods)
     if has_policers or any(member.extras.packet_rate for member in members.values()):
         builder.add_drop(specs)

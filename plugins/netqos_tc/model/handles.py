@@ -70,7 +70,7 @@ OTHER_NIC_LEAVES: Final = range(0x200, 0xC00)
 """An unlimited class beside the total on the IFB, and below it the pods' limits for NICs that are no uplinks."""
 
 SHARED_LIMITS: Final = range(0xC00, 0x1000)
-"""The classes between a level and the pods of one namespace, whose ceilings are its shared limit or its part."""
+"""The classes between a level and the pods of one namespace, whose ceilings are its shared limit."""
 
 CRITICAL_THIN: Final = 0x10C
 """Leaf under L0 for the critical services' thin flows. In `HOST_THIN`, their connections would count as downloads."""

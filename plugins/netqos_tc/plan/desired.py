@@ -11,13 +11,14 @@ from dataclasses import dataclass, field, replace
 
 from netqos.backend import coverage, marks, new_devices, secondary_interfaces, unshaped_routes
 from netqos.engine.control.state import scale_bands
-from netqos.model.desired import DesiredState, DesiredUplink, Team
+from netqos.model.desired import DesiredState, DesiredUplink
 from netqos.model.health import Finding
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction, Level
 from netqos.model.plan import Operation
+from netqos.model.weights import Sharer
 from netqos_tc.classifier import owners
 from netqos_tc.classifier import rules as pod_rules
 from netqos_tc.classifier import table as classifier_table
@@ -160,7 +161,7 @@ class Layout:
         rule_names = {minor: name for ruled_pod in ruled for minor, name in ruled_pod.names.items()}
         sharing: dict[int, list[str]] = {}
         for pod in self.placed.pods.values():
-            if team := pod.team(pod.level):
+            if team := pod.team:
                 sharing.setdefault(self.placed.shared[team], []).append(pod.name)
         return Names(
             devices=devices,
@@ -417,7 +418,7 @@ class PlanScope:
     `devices` holds those whose root qdiscs are watched: the uplinks, the tunnels, the IFB and the limiters' devices.
     `pod_devices` holds the devices through which workloads are reached. `uids` and `names` are keyed by owner.
     `bridged` is as in `within_node.Limiters`. In the directions of `limited`, a pod's leaf has a lower ceiling than its
-    level. `hierarchies` has the trees with levels, and `team_minors` the class that holds each team to its part.
+    level. `hierarchies` has the trees with levels, and `sharers` says whose traffic each leaf in a level carries.
     `split_ingress_levels` is as in `netqos.backend.Splitting`.
     """
 
@@ -435,7 +436,7 @@ class PlanScope:
     edge: Edge = field(default_factory=Edge)
     hierarchies: Mapping[int, Hierarchy] = field(default_factory=dict)
     other_nic_leaves: tuple[int, ...] = ()
-    team_minors: Mapping[Team, int] = field(default_factory=dict)
+    sharers: Mapping[int, Sharer] = field(default_factory=dict)
     split_ingress_levels: frozenset[Level] = frozenset()
 
     @classmethod
@@ -444,7 +445,7 @@ class PlanScope:
         uplinks = tuple(uplink.index for uplink in desired.uplinks if uplink.index > 0)
         tunnelled = tuple(tunnel.index for tunnel in desired.tunnels)
         limiter_devices = (handles.limiter_device(key.ifindex, key.direction) for key in layout.limiters.pods)
-        downloads = {Team(DOWNLOADS_UID, level): minor for level, minor in handles.DOWNLOADS.items()}
+        downloads = {minor: Sharer(DOWNLOADS_UID, level) for level, minor in handles.DOWNLOADS.items()}
         ingress_tree = layout.trees.get(handles.IFB_INDEX)
         return cls(
             is_shaping=bool(layout.specs),
@@ -461,7 +462,7 @@ class PlanScope:
             edge=layout.edge,
             hierarchies={ifindex: Hierarchy(layout.trees[ifindex]) for ifindex in layout.adjustable},
             other_nic_leaves=tuple(layout.other_nic_leaves),
-            team_minors={**downloads, **layout.placed.shared},
+            sharers=downloads | layout.placed.sharers,
             split_ingress_levels=ingress_tree.split_levels if ingress_tree else frozenset(),
         )
 

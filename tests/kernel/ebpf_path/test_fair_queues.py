@@ -246,22 +246,13 @@ def test_the_hosts_queries_pass_an_upload_that_shares_half_of_their_hash(path, q
 
 
 @pytest.mark.parametrize(
-    ("job", "headroom_bps", "waits"),
-    [
-        pytest.param(slot(Level.L2), 20 * M, True, id="L2"),
-        pytest.param(slot(Level.L2, parent=PODS[1]), 20 * M, True, id="a rule in L2"),
-        pytest.param(slot(Level.L2), 0, False, id="no headroom"),
-        pytest.param(slot(Level.L2, 100 * M), 20 * M, False, id="held by its limit"),
-        pytest.param(slot(Level.L1), 20 * M, False, id="L1"),
-    ],
+    "job", [slot(Level.L2), slot(Level.L2, parent=PODS[1]), slot(Level.L1)], ids=["L2", "a rule in L2", "L1"]
 )
-def test_only_in_l2_and_with_headroom_a_thin_flow_waits_behind_its_pods_downloads(
-    path, job, headroom_bps, waits
-):
+def test_a_thin_flow_passes_its_pods_downloads_also_while_headroom_is_taken(path, job):
     path.set_slot(PODS[1], slot(Level.L2))
     path.set_slot(PODS[0], job)
     path.set_slot(SERVICE, slot(job.level.rx))
-    path.set_headroom(0, headroom_bps, lifetime_s=3600)
+    path.set_headroom(0, 20 * M, lifetime_s=3600)
     node = simulate(path, RX, mode=Mode.EDT)
     downloads = [node.window(PODS[0], 10, 6000, grows=True) for _ in range(16)]
     thin = node.messages(PODS[0], [FRAME] * 3, 0.1, start_s=1)
@@ -269,9 +260,20 @@ def test_only_in_l2_and_with_headroom_a_thin_flow_waits_behind_its_pods_download
     node.run(END_S)
     assert any(flow.drops for flow in downloads)
     assert thin.drops == 0
-    expected_ms = downloads[0].delay_ms(50, START_S) if waits else 0
-    assert thin.delay_ms(50, START_S) == pytest.approx(expected_ms, abs=10)
+    assert thin.delay_ms(50, START_S) < 10
     assert light_pod.delay_ms(50) < 10
+
+
+@pytest.mark.parametrize("weight", [1.5, 10, 40])
+def test_a_pod_gets_a_share_in_proportion_to_its_weight_until_that_is_reset(path, weight):
+    node = simulate(path, total_bps=100 * M)
+    flows = [node.window(pod, 10, 2 * FRAME, grows=True) for pod in PODS[:11]]
+    path.set_weights({(PODS[0], TX): weight})
+    node.run(4)
+    path.set_weights({})
+    node.run(6)
+    assert flows[0].bps(2, 4) == pytest.approx(100 * M * weight / (weight + 10), rel=0.1)
+    assert flows[0].bps(5, 6) == pytest.approx(100 * M / 11, rel=0.15)
 
 
 def test_the_acks_of_twenty_pods_leave_an_upload_its_share(path):

@@ -9,6 +9,7 @@ import time
 import pytest
 
 from netqos.host import pod_hooks
+from netqos.host.windows.programs import Membership
 from netqos.host.windows.uplinks import NodeWindowPrograms
 from netqos.model.levels import Direction
 from netqos.model.windows import REST_OF_HOST_UID, Group
@@ -139,7 +140,7 @@ def host_windows(rig):
     with rig.node.entered(), asyncio.Runner() as runner:
         programs = NodeWindowPrograms(time.monotonic)
         receivers = programs.set_host({(0, 0): REST_OF_HOST_UID}, {uplink: 14})
-        programs.set_groups(dict.fromkeys(receivers, Group.HOST))
+        programs.set_groups(dict.fromkeys(receivers, Membership(Group.HOST)))
         runner.run(programs.watch(receivers.keys(), {}))
 
         def is_well_placed():

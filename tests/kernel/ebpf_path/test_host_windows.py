@@ -14,6 +14,7 @@ import pytest
 
 from netqos.host.windows import programs as window_programs
 from netqos.host.windows import uplinks
+from netqos.host.windows.programs import Membership
 from netqos.host.windows.uplinks import NodeWindowPrograms
 from netqos.linux.ebpf import tcx
 from netqos.linux.ebpf.syscall import Map
@@ -24,6 +25,7 @@ from netqos.rig.networks import NETWORKS, NODE, OUTSIDE, SECOND_WIRE, SERVICES, 
 from netqos.rig.node import Rig
 from testbed.bpf.node import ifindex
 from testbed.bpf.programs import M
+from testbed.bpf.windows import alone
 from testbed.checks.keep_alives import count_keep_alives
 from testbed.namespaces.cgroup_sockets import InCgroup
 from testbed.namespaces.checked_download import checked_download
@@ -58,9 +60,9 @@ class Node(NodeWindowPrograms):
     def follow(self, owners=HOST):
         keys = self.set_host(owners, self.headers)
         self.keys = {uid: key for key, uid in keys.items()}
-        self.set_groups(dict.fromkeys(keys, Group.HOST))
+        self.set_groups(dict.fromkeys(keys, Membership(Group.HOST)))
         self.run(self.watch(keys.keys(), {}))
-        self.lower(total_bps=M, level_bps={Group.HOST: 0})
+        self.lower(total_bps=M, rates=alone(Group.HOST, 0))
 
     def received(self, uid, treatment=Treatment.BOUNDED):
         return self.read(self.keys[uid]).treated_bytes[treatment]

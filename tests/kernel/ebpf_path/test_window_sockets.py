@@ -9,6 +9,7 @@ import pytest
 
 from netqos.host.evidence.origins import Origin
 from netqos.host.pod_programs import U32
+from netqos.host.windows.programs import Membership
 from netqos.linux.ebpf.syscall import Map
 from netqos.model.windows import Group
 from testbed.bpf.node import ifindex
@@ -47,7 +48,7 @@ def test_a_raw_socket_with_the_protocol_number_of_tcp_is_not_taken_for_a_tcp_soc
     ):
         programs = RunnablePrograms(time.monotonic)
         try:
-            programs.set_groups({device: Group.L2})
+            programs.set_groups({device: Membership(Group.L2)})
             runner.run(programs.watch({device}, origins))
             assert programs.can_adopt
             connections = Map(programs.descriptors["nq_connections"])

@@ -12,8 +12,9 @@ import pytest
 
 from netqos.host.evidence.origins import Origin
 from netqos.host.windows import programs as window_programs
+from netqos.host.windows.programs import Membership
 from netqos.linux.ebpf.syscall import Map
-from netqos.model.windows import GROUP_KINDS, Group, Treatment
+from netqos.model.windows import Group, Treatment
 from testbed.bpf.programs import ACK, LOOPBACK, MS, SYN, G, M
 from testbed.bpf.windows import (
     FIN,
@@ -25,6 +26,7 @@ from testbed.bpf.windows import (
     USUAL_OPTIONS,
     Connection,
     RunnablePrograms,
+    alone,
     syn_options,
 )
 from testbed.waiting import pause, wait_until
@@ -46,11 +48,11 @@ def programs(rig, monkeypatch):
     rig.node.run(["tc", "qdisc", "add", "dev", "lo", "clsact"])
     with rig.node.entered(), asyncio.Runner() as runner:
         loaded = RunnablePrograms(time.monotonic)
-        loaded.set_groups({LOOPBACK: Group.L2})
+        loaded.set_groups({LOOPBACK: Membership(Group.L2)})
         runner.run(loaded.watch({LOOPBACK}, {UPLINK_INDEX: Origin.UPLINK, POD_INDEX: Origin.POD}))
         assert not loaded.problems
         # At this total every window has its least size, and the pod has its due at any pace.
-        loaded.lower(total_bps=M, level_bps={Group.L2: 0})
+        loaded.lower(total_bps=M, rates=alone(Group.L2, 0))
         yield loaded
         runner.run(loaded.unload())
         loaded.close()
@@ -75,9 +77,9 @@ def test_a_window_falls_to_two_segments_and_no_further(programs, family, start):
 def test_a_receiver_follows_the_lease_of_its_group_and_keeps_its_connections(programs, group):
     connection = Connection(programs).connect()
     assert settled_field(connection) < SOCKETS_FIELD
-    programs.set_groups({LOOPBACK: group})
+    programs.set_groups({LOOPBACK: Membership(group)})
     assert settled_field(connection) == SOCKETS_FIELD
-    programs.lower(total_bps=M, level_bps={group: 0})
+    programs.lower(total_bps=M, rates=alone(group, 0))
     assert settled_field(connection) < SOCKETS_FIELD
     programs.release()
     assert settled_field(connection) == SOCKETS_FIELD
@@ -86,7 +88,7 @@ def test_a_receiver_follows_the_lease_of_its_group_and_keeps_its_connections(pro
 def test_a_receiver_keeps_its_bound_between_the_lease_of_its_next_group_and_its_move(programs):
     connection = Connection(programs).connect()
     lowered_field = settled_field(connection)
-    programs.lower(total_bps=M, level_bps={Group.L1: 0})
+    programs.lower(total_bps=M, rates=alone(Group.L1, 0))
     assert settled_field(connection) == lowered_field
 
 
@@ -99,7 +101,7 @@ def test_a_connection_that_opens_while_the_group_changes_counts_towards_the_quot
 
     with monkeypatch.context() as patch:
         patch.setattr(Map, "set", connect_and_write)
-        programs.set_groups({LOOPBACK: Group.L1})
+        programs.set_groups({LOOPBACK: Membership(Group.L1)})
     connections = Map(programs.descriptors["nq_connections"])
     assert len(connections.items()) == 1
     for port in range(1000, 1000 + QUOTA):
@@ -110,7 +112,7 @@ def test_a_connection_that_opens_while_the_group_changes_counts_towards_the_quot
 @pytest.mark.kernel("virtual-time")
 @pytest.mark.parametrize(("wait_ms", "is_held"), [(0, False), (1, True)])
 def test_a_queue_as_short_as_early_drops_leave_it_ends_a_large_bounds_growth(programs, wait_ms, is_held):
-    programs.lower(total_bps=4 * G, level_bps={Group.L2: 4 * G})
+    programs.lower(total_bps=4 * G, rates=alone(Group.L2, 4 * G))
     connection = Connection(programs).connect()
 
     def receive_below_the_total(wait_ns):
@@ -142,60 +144,22 @@ def receive_slowly(connection, *, cycles, wait_ms=0, wire_bytes=2000):
 
 @pytest.mark.kernel("virtual-time")
 @pytest.mark.parametrize(
-    ("split_kinds", "wait_ms", "shrinks"),
+    ("split_groups", "wait_ms", "shrinks"),
     [({Group.L2}, 20, True), ({Group.L2}, 10, False), ({Group.L1}, 20, False)],
 )
 def test_with_turns_of_one_frame_a_long_wait_for_few_bytes_shrinks_a_window(
-    programs, split_kinds, wait_ms, shrinks
+    programs, split_groups, wait_ms, shrinks
 ):
-    programs.lower(total_bps=60 * M, level_bps={Group.L2: 60 * M}, split_kinds=split_kinds)
+    programs.lower(total_bps=60 * M, rates=alone(Group.L2, 60 * M), split_groups=split_groups)
     connection = Connection(programs).connect()
     raised_bytes = receive_slowly(connection, cycles=30)
     assert (receive_slowly(connection, cycles=8, wait_ms=wait_ms) < raised_bytes / 2) == shrinks
 
 
-@pytest.mark.kernel("virtual-time")
-@pytest.mark.parametrize(
-    ("parts_bps", "queued_bytes", "shrinks"),
-    [
-        ({Group.L2 + GROUP_KINDS: M}, 30_000, True),
-        ({Group.L2 + GROUP_KINDS: M}, 20_000, False),
-        ({}, 30_000, False),
-    ],
-)
-def test_beside_parts_a_long_wait_in_a_smaller_queue_shrinks_a_window(
-    programs, parts_bps, queued_bytes, shrinks
-):
-    programs.lower(total_bps=60 * M, level_bps={Group.L2: 60 * M, **parts_bps})
-    connection = Connection(programs).connect()
-    raised_bytes = receive_slowly(connection, cycles=30)
-    window_bytes = receive_slowly(connection, cycles=8, wait_ms=20, wire_bytes=queued_bytes)
-    assert (window_bytes < raised_bytes / 2) == shrinks
-
-
-@pytest.mark.kernel("virtual-time")
-@pytest.mark.parametrize(
-    ("divided", "own_group", "shrinks"),
-    [(Group.L2, Group.L2, True), (Group.L1, Group.L2, False), (Group.L2, Group.L2 + GROUP_KINDS, False)],
-    ids=["another team in its level", "a team in another level", "its own team"],
-)
-def test_a_raised_window_starts_over_once_when_another_team_of_its_level_gets_a_part(
-    programs, divided, own_group, shrinks
-):
-    programs.lower(total_bps=60 * M, level_bps={Group.L2: 60 * M})
-    connection = Connection(programs).connect()
-    raised_bytes = receive_slowly(connection, cycles=30)
-    level_bps = {Group.L2: M, divided + GROUP_KINDS: M} | {own_group: 60 * M}
-    programs.lower(total_bps=60 * M, level_bps=level_bps)
-    programs.set_groups({LOOPBACK: own_group})
-    assert (receive_slowly(connection, cycles=3) < raised_bytes / 2) == shrinks
-    assert receive_slowly(connection, cycles=30) > raised_bytes / 2
-
-
-def read_with_pauses(programs, group, *, pause_s, gaps_s, is_link_idle=True):
+def read_with_pauses(programs, *, pause_s, gaps_s, is_link_idle=True, covers_pauses=True):
     """Return the last window of a download at 100M whose reader pauses before each gap. The formula gives 25 kB."""
-    programs.set_groups({LOOPBACK: group})
-    programs.lower(total_bps=100 * M, level_bps={group: 100 * M})
+    programs.set_groups({LOOPBACK: Membership(Group.L1, covers_pauses=covers_pauses)})
+    programs.lower(total_bps=100 * M, rates=alone(Group.L1, 100 * M))
     connection = Connection(programs).connect()
     other = Connection(programs, port=1).connect()
     for gap_s in gaps_s:
@@ -211,10 +175,10 @@ def read_with_pauses(programs, group, *, pause_s, gaps_s, is_link_idle=True):
 
 
 @pytest.mark.kernel("virtual-time")
-@pytest.mark.parametrize("group", [Group.L0, Group.L1, Group.HOST, Group.L2])
-def test_only_outside_l2_a_window_lasts_through_frequent_pauses(programs, group):
-    window_bytes = read_with_pauses(programs, group, pause_s=0.03, gaps_s=[0.1] * 5)
-    assert (window_bytes > 300_000) == (group is not Group.L2)
+@pytest.mark.parametrize("covers_pauses", [True, False])
+def test_a_window_lasts_through_frequent_pauses_only_if_the_agent_allows_it(programs, covers_pauses):
+    window_bytes = read_with_pauses(programs, pause_s=0.03, gaps_s=[0.1] * 5, covers_pauses=covers_pauses)
+    assert (window_bytes > 300_000) == covers_pauses
 
 
 @pytest.mark.kernel("virtual-time")
@@ -227,7 +191,7 @@ def test_only_outside_l2_a_window_lasts_through_frequent_pauses(programs, group)
     ],
 )
 def test_a_window_stays_small_unless_a_large_one_saves_a_tenth_of_the_time(programs, reader):
-    assert read_with_pauses(programs, Group.L1, **reader) < 100_000
+    assert read_with_pauses(programs, **reader) < 100_000
 
 
 def test_a_window_is_not_scaled_unless_both_ends_agree(programs):
@@ -244,7 +208,7 @@ def test_the_edge_never_moves_back_or_passes_the_sockets_also_when_sequence_numb
         if step % 100 == 99:
             programs.release()
         else:
-            programs.lower(total_bps=random.choice([M, M, M, 100 * M]), level_bps={Group.L2: 0})
+            programs.lower(total_bps=random.choice([M, M, M, 100 * M]), rates=alone(Group.L2, 0))
         connection.receive(min(random.randrange(3000), edge - connection.received) & ~1)
         sockets_bytes = max(sockets_edge - connection.received, random.randrange(65000))
         sockets_field = -(-sockets_bytes >> scale)
@@ -277,7 +241,7 @@ def test_a_pod_that_answers_before_the_handshake_has_ended_is_left_alone(program
 
 @pytest.mark.kernel("virtual-time")
 def test_a_distant_peer_behind_the_address_of_a_near_one_gets_the_window_that_its_path_holds(programs):
-    programs.lower(total_bps=8 * M, level_bps={Group.L2: 8 * M})
+    programs.lower(total_bps=8 * M, rates=alone(Group.L2, 8 * M))
     Connection(programs, port=1).connect().send(RST)
     connection = Connection(programs)
     connection.send(SYN, options=syn_options(0))
@@ -296,7 +260,7 @@ def test_a_window_still_grows_after_a_rest_that_wraps_the_programs_clock(program
     connection = Connection(programs).connect()
     settled_field(connection)
     pause(40 * 60)
-    programs.lower(total_bps=100 * M, level_bps={Group.L2: 100 * M})
+    programs.lower(total_bps=100 * M, rates=alone(Group.L2, 100 * M))
     for _ in range(20):
         window_bytes = connection.send() << 7
         connection.received += window_bytes - SEGMENT_BYTES
@@ -527,7 +491,7 @@ def test_a_closed_window_and_its_reopening_pass(programs):
 def test_a_duplicate_ack_keeps_its_window_although_the_bound_has_grown(programs):
     connection = Connection(programs).connect()
     field = settled_field(connection)
-    programs.lower(total_bps=1000 * M, level_bps={Group.L2: 0})
+    programs.lower(total_bps=1000 * M, rates=alone(Group.L2, 0))
     assert connection.send() == field
     connection.receive()
     assert connection.send() > field

@@ -81,6 +81,8 @@ def _ceilings(decision: Decision | None) -> str:
     if decision is None:
         return "nothing"
     text = ", ".join(f"{level.name} {short(decision.ceilings_bps[level])}" for level in Level)
+    if decision.headroom_bps:
+        text += f", headroom {short(decision.headroom_bps)}"
     return f"{text} ({'in' if decision.contention else 'no'} contention)"
 
 
@@ -212,6 +214,7 @@ def _decision_json(decision: Decision | None) -> Json | None:
         "rates_bps": _by_level(decision.rates_bps),
         "ceilings_bps": _by_level(decision.ceilings_bps),
         "room_bps": decision.room_bps,
+        "headroom_bps": decision.headroom_bps,
     }
 
 

@@ -23,6 +23,7 @@ from netqos.cli.output.summary import (
     level_rate_bps,
     observes_levels,
     room,
+    sharing,
     sustained_rate,
     was_full,
 )
@@ -137,7 +138,12 @@ def show_direction(
     if baseline_bps := direction["baseline_bps"]:
         total += f", baseline {rate(baseline_bps)}"
     screen.prose(
-        Span(DIRECTION_NAMES[direction_key], "head"), f"  {total}", *room(direction), *contention, hang=2
+        Span(DIRECTION_NAMES[direction_key], "head"),
+        f"  {total}",
+        *room(direction),
+        *sharing(direction),
+        *contention,
+        hang=2,
     )
     if direction["not_enforced"] and has_ceilings:
         screen.prose("  ", Span("partly enforced", "warn"), ": the findings below say why", hang=4)

@@ -91,6 +91,11 @@ def room(direction: Json) -> list[Span | str]:
     return [Span(f", of which {rate(room_bps)} for the pods now", "warn")]
 
 
+def sharing(direction: Json) -> list[Span | str]:
+    """Say that the levels are shared by namespace, if they are. An agent of 0.10.0 does not report that."""
+    return ["  shared by namespace"] if direction.get("share_by") == "namespace" else []
+
+
 def enforcers(names: Iterable[str], findings: Iterable[Json]) -> list[str]:
     """Name the enforcing backends, and mark each that cannot verify the effect of what it writes."""
     codes = {finding["code"] for finding in findings}

@@ -10,7 +10,7 @@ from netqos.cli.output.decisions import decision_lines, short
 from netqos.cli.output.fit import Part, line_width
 from netqos.cli.output.format import rate, size
 from netqos.cli.output.screen import Column, Line, Screen, Span, can_show, prose_lines, table_lines
-from netqos.cli.output.summary import DIRECTION_NAMES, bottleneck_summary, full_name, headline, room
+from netqos.cli.output.summary import DIRECTION_NAMES, bottleneck_summary, full_name, headline, room, sharing
 from netqos.cli.output.throttling import Figures, held_share, level_note, throttled_cell
 
 Rated = tuple[Json, dict[str, float | None]]
@@ -106,7 +106,15 @@ def _direction(screen: Screen, now: Reading, direction_key: str) -> Iterator[Par
     yield Part(
         LEVEL,
         "levels",
-        [[Span(DIRECTION_NAMES[direction_key], "head"), total, *room(direction), *contention]],
+        [
+            [
+                Span(DIRECTION_NAMES[direction_key], "head"),
+                total,
+                *room(direction),
+                *sharing(direction),
+                *contention,
+            ]
+        ],
     )
     if direction["not_enforced"]:
         text: Line = ["  ", Span("not enforced", "warn"), f": {direction['not_enforced']}"]

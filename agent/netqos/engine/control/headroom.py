@@ -23,15 +23,13 @@ drains. That took more than 9% of the room, so the trial has succeeded. The head
 window. At 96, 95 and 94 more than 1003 arrive, which makes three full windows again. So it grows to 114, and then keeps
 moving between 94 and 114.
 
-Rates are bits per second. For loads that are too short for all this, see `netqos.engine.control.bursts`.
+Rates are bits per second. A load that is too short for all this is left to the receive windows.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from netqos.engine.control import bursts
-from netqos.engine.control.bursts import JobBursts
 from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import UnitSample
@@ -119,7 +117,6 @@ look harmless. But their TCP windows are large, and their bursts queue on a full
 """
 
 _NO_RATES = PerLevel(0, 0, 0)
-_NO_BURSTS = JobBursts()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -127,7 +124,7 @@ class HeadroomState:
     """The headroom, and the measurements that it follows from. Recordings store these fields."""
 
     bps: int = 0
-    """The headroom that the arrivals call for."""
+    """The headroom."""
     max_bps: int = 0
     """The policy's limit under which this state was built up."""
     base: UnitSample | None = None
@@ -147,22 +144,6 @@ class HeadroomState:
     """The headroom does not grow before then, because of a flood."""
     backoff_s: float = 0.0
     """The length of the last such pause."""
-    bursts: JobBursts = _NO_BURSTS
-    standby_bps: int = 0
-    """The headroom that stands ready for the next of a job's `bursts`."""
-
-    @property
-    def applied_bps(self) -> int:
-        """The headroom that the backend applies, also in the pause between two bursts."""
-        return max(self.bps, self.standby_bps)
-
-    @property
-    def taken_bps(self) -> int:
-        """The headroom that holds traffic back, and so counts as used capacity.
-
-        In the pause between two bursts it leaves out `standby_bps`, which would make an idle link look used.
-        """
-        return self.bps if self.bursts.load_since_s is None else self.applied_bps
 
     def for_new_senders(self) -> HeadroomState:
         """Forget the signs of a standing queue and of a flood, whose cause may have ended."""
@@ -173,7 +154,7 @@ class HeadroomState:
         return round(self.mean_load * room_bps) - sum(self.mean_rates_bps)
 
 
-def update(  # noqa: PLR0913 - the parts of a `LoopPolicy`, whose module imports this one
+def update(
     state: HeadroomState,
     sample: UnitSample,
     *,
@@ -182,13 +163,11 @@ def update(  # noqa: PLR0913 - the parts of a `LoopPolicy`, whose module imports
     bands: PerLevel[Band],
     max_bps: int,
     min_bps: int = 0,
-    keeps_headroom: bool = False,
 ) -> HeadroomState:
     """Process one sample of the counters, and adjust the headroom if the sample completes a window.
 
     `host_bps` is reserved for host traffic, and `bands` has the levels' guarantees. The headroom stays within
-    `max_bps`, so 0 turns it off. On a busy link it does not decay below `min_bps`. With `keeps_headroom`, it stands
-    ready in the pauses of a job that works in bursts.
+    `max_bps`, so 0 turns it off. On a busy link it does not decay below `min_bps`.
     """
     if max_bps != state.max_bps:
         state = _start_over(state, max_bps)
@@ -197,8 +176,8 @@ def update(  # noqa: PLR0913 - the parts of a `LoopPolicy`, whose module imports
 
     # Headroom never exceeds half of the room. Host traffic can shrink the room before the window is complete.
     half_room_bps = room_bps // 2
-    if state.applied_bps > half_room_bps:
-        state = _cap(state, half_room_bps)
+    if state.bps > half_room_bps:
+        state = replace(state, bps=half_room_bps)
 
     # 1. Measure the load, once the window is long enough.
     base = state.base
@@ -218,24 +197,19 @@ def update(  # noqa: PLR0913 - the parts of a `LoopPolicy`, whose module imports
     # 3. Find the most that may be taken now. Guarantees come first, so only bandwidth beyond them counts.
     limit_bps = min(max_bps, half_room_bps, _takeable_bps(state.mean_rates_bps, bands, room_bps))
 
-    # 4. A burst is over before the headroom has grown, so keep all of it ready while another is expected.
-    job_bursts = _note_bursts(state, base, sample, load=load, room_bps=room_bps, limit_bps=limit_bps)
-    expects_burst = keeps_headroom and now_s < job_bursts.standby_until_s
-    state = replace(state, bursts=job_bursts, standby_bps=max(0, limit_bps) if expects_burst else 0)
-
-    # 5. Give the headroom back if its trial has failed. While a pod has a long queue, `min_bps` is set, and the
+    # 4. Give the headroom back if its trial has failed. While a pod has a long queue, `min_bps` is set, and the
     # headroom counts as needed without any sign.
     state = _note_need(state, load, room_bps, now_s)
     if not min_bps and _has_trial_failed(state, load, room_bps=room_bps, limit_bps=limit_bps, now_s=now_s):
         return replace(state, bps=0, flooded_s=0.0, retry_at_s=now_s + RETRY_S)
 
-    # 6. Give it back if even all of it does not slow the senders.
+    # 5. Give it back if even all of it does not slow the senders.
     is_useless = _is_useless(state, room_bps=room_bps, limit_bps=limit_bps)
     flooded_s = state.flooded_s + window_s if is_useless else 0.0
     if flooded_s >= FLOOD_S:
         return _back_off(state, now_s)
 
-    # 7. Otherwise follow the arrivals.
+    # 6. Otherwise follow the arrivals.
     desired_bps = _grow_or_decay(state, room_bps, now_s=now_s, window_s=window_s, min_bps=min_bps)
     return replace(state, bps=max(0, min(desired_bps, limit_bps)), flooded_s=flooded_s)
 
@@ -248,10 +222,6 @@ def _start_over(state: HeadroomState, max_bps: int) -> HeadroomState:
     is taken only once the path has been seen to carry the new total. So it hides a slow path no longer than a burst.
     """
     return HeadroomState(max_bps=max_bps, paused_until_s=state.paused_until_s, backoff_s=state.backoff_s)
-
-
-def _cap(state: HeadroomState, cap_bps: int) -> HeadroomState:
-    return replace(state, bps=min(state.bps, cap_bps), standby_bps=min(state.standby_bps, cap_bps))
 
 
 def _add_window(state: HeadroomState, base: UnitSample, sample: UnitSample, load: float) -> HeadroomState:
@@ -289,31 +259,6 @@ def _takeable_bps(rates_bps: PerLevel[int], bands: PerLevel[Band], room_bps: int
     """
     guaranteed_use_bps = sum(min(rates_bps[level], bands[level].guarantee_bps) for level in Level)
     return round((1 - MIN_LENT) * room_bps) - guaranteed_use_bps
-
-
-def _note_bursts(
-    state: HeadroomState, base: UnitSample, sample: UnitSample, *, load: float, room_bps: int, limit_bps: int
-) -> JobBursts:
-    """Tell `bursts.update` whether the link was busy in this window, and whether the headroom held traffic back.
-
-    The link is busy if the arrivals reach the rate that the largest headroom, `limit_bps`, would leave. Traffic is
-    held back if they reach the rate that the applied headroom leaves, and packets have waited or been dropped.
-    """
-    now_s = sample.taken_at_s
-    window_s = now_s - base.taken_at_s
-    # On a quiet link the control loop samples only every 250 ms, and so long a window dilutes a short burst.
-    # So assume that all of its bytes arrived within `PAUSE_S`, 100 ms: a load of 0.3 then counts as 0.75.
-    peak_load = load * max(1, window_s / bursts.PAUSE_S)
-    # This much of the room was unused at that peak. `LULL` is subtracted as a tolerance, so arrivals that
-    # come within 5% of the room of a rate count as reaching it.
-    unused_bps = (1 - LULL - peak_load) * room_bps
-    has_waited = sample.has_backlog or sample.dropped > base.dropped
-    return bursts.update(
-        state.bursts,
-        now_s,
-        is_busy=unused_bps <= limit_bps,
-        is_held_back=has_waited and unused_bps <= state.applied_bps,
-    )
 
 
 def _note_need(state: HeadroomState, load: float, room_bps: int, now_s: float) -> HeadroomState:

@@ -33,8 +33,7 @@ class LoopPolicy:
     - `is_shared`: the total and the bands belong to several uplinks together (`netqos.engine.control.shared_total`).
       `most_bps` is then this uplink's own capacity, or None if it can carry the whole total.
     - `max_headroom_bps`: the limit of the ingress headroom (`netqos.engine.control.headroom`). On a busy link,
-      it does not shrink below `min_headroom_bps`. With `keeps_headroom`, it outlasts the pauses of a job
-      (`netqos.engine.control.bursts`).
+      it does not shrink below `min_headroom_bps`.
     """
 
     total_bps: int
@@ -49,7 +48,6 @@ class LoopPolicy:
     most_bps: int | None = None
     max_headroom_bps: int = 0
     min_headroom_bps: int = 0
-    keeps_headroom: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -157,7 +155,6 @@ def loop_policy(desired: DesiredState, unit: Unit, loop: LoopSettings, *, lends:
         most_bps=None if pool_bps is None else most_bps,
         max_headroom_bps=_max_headroom_bps(unit, loop, total_bps=total_bps, cut_bps=direction.cut_bps),
         min_headroom_bps=round(LONG_QUEUE_MARGIN * total_bps) if has_long_queues else 0,
-        keeps_headroom=True,
     )
 
 

@@ -156,10 +156,10 @@ def step(state: UnitState, sample: UnitSample, policy: LoopPolicy) -> tuple[Unit
         contention=next_state.contention,
         ceilings_bps=next_state.ceilings_bps,
         changed=applied_values(next_state) != applied_values(state)
-        or bool(next_state.headroom.taken_bps) != bool(state.headroom.taken_bps),
+        or bool(next_state.headroom.bps) != bool(state.headroom.bps),
         room_bps=next_state.room_bps,
         guarantees_bps=next_state.guarantees_bps,
-        headroom_bps=next_state.headroom.taken_bps,
+        headroom_bps=next_state.headroom.bps,
     )
 
 
@@ -183,7 +183,6 @@ def _next_state(
         bands=policy.bands,
         max_bps=policy.max_headroom_bps,
         min_bps=policy.min_headroom_bps,
-        keeps_headroom=policy.keeps_headroom,
     )
     contention, onset, calm_since_s = _detect_contention(
         state,
@@ -191,7 +190,7 @@ def _next_state(
         now_s,
         rates=rates,
         backlogged=backlogged,
-        usable_bps=policy.total_bps - ingress_headroom.taken_bps,
+        usable_bps=policy.total_bps - ingress_headroom.bps,
     )
     demand_margin = policy.headroom
     new_needs = needs_bps(bands=policy.bands, rates_bps=rates, backlogged=backlogged, headroom=demand_margin)

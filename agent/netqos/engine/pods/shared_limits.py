@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from netqos.model.desired import DesiredDirection, DesiredState, SharedLimit
+from netqos.model.desired import DesiredDirection, SharedLimit
 from netqos.model.health import Finding, warning
-from netqos.model.inputs import NO_LIMITS, NamespaceRule, ShareBy
+from netqos.model.inputs import NO_LIMITS, NamespaceRule
 from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.quantities import resolve
 from netqos.model.rules import Rule
@@ -50,17 +50,4 @@ def without_levels(settings: Settings, directions: PerDirection[DesiredDirection
             "policy.namespaces",
             f"not enforced: sharedLimits; there are no levels for {join_alternatives(names)}",
             hint="set policy.enable: true and the node's total",
-        )
-
-
-def undivided_levels(settings: Settings, desired: DesiredState) -> Iterator[Finding]:
-    """Report `shareBy: namespace` in a direction whose uplinks have separate totals."""
-    names = [direction.pod_word for direction in Direction if not desired.has_one_total(direction)]
-    if names and desired.enabled and settings.share_by is ShareBy.NAMESPACE:
-        yield warning(
-            IGNORED,
-            "policy.shareBy",
-            f"not enforced: the namespaces' parts of {' and '.join(names)}; the uplinks have separate totals, "
-            "so each level is shared by pod",
-            hint="give the uplinks one total in node.bandwidth, or use sharedLimits in policy.namespaces",
         )

@@ -35,7 +35,7 @@ class LightTraffic(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bystanders:
-    """Each pod's last `light` traffic and last bulk traffic, in the `MAX_ACTIVE_S` up to `at_s`.
+    """Each pod's last `light` traffic in the `MAX_ACTIVE_S` up to `at_s`, and its last bulk traffic in `BULK_TAIL_S`.
 
     `is_present` says whether there is a bystander for which headroom is taken. It must not be in a lower level than the
     pods that would give up that bandwidth. With `has_candidate`, the next interval can confirm a new bystander.
@@ -50,16 +50,7 @@ class Bystanders:
     @property
     def bulk(self) -> set[PodUid]:
         """The pods that still count as bulk receivers."""
-        return {uid for uid, at_s in self.bulk_at_s.items() if self.at_s - at_s < BULK_TAIL_S}
-
-    @property
-    def has_several_receivers(self) -> bool:
-        """Whether several pods have received in the last `MAX_ACTIVE_S`. A lone job can look like its own bystander.
-
-        A job also counts in a long pause between two bursts, so that the headroom stays ready for its next one. That
-        needs `MAX_ACTIVE_S` to be at least `bursts.KEEP_S`. A job that has ended counts for as long.
-        """
-        return len(self.light.keys() | self.bulk_at_s.keys()) > 1
+        return set(self.bulk_at_s)
 
     @property
     def active(self) -> set[PodUid]:
@@ -78,7 +69,7 @@ def step(state: Bystanders, now_s: float, uses: Mapping[PodUid, Use], *, is_cont
     if is_contended and not busy:
         busy = _bursting(receivers)
         bulk |= busy
-    bulk_at_s = {uid: at_s for uid, at_s in state.bulk_at_s.items() if now_s - at_s < MAX_ACTIVE_S}
+    bulk_at_s = {uid: at_s for uid, at_s in state.bulk_at_s.items() if now_s - at_s < BULK_TAIL_S}
     bulk_at_s |= dict.fromkeys(bulk, now_s)
     known = {
         uid: last for uid, last in state.light.items() if now_s - last.at_s < MAX_ACTIVE_S and uid not in bulk

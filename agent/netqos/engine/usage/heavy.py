@@ -18,7 +18,7 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from typing import Final
 
-from netqos.engine.usage.light import HOST_WEIGHT, LIGHT_SHARE, busy_rate
+from netqos.engine.usage.light import LIGHT_SHARE, busy_rate
 from netqos.engine.usage.record import Cause, Use
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level, PerLevel
@@ -28,9 +28,6 @@ HEAVY_SHARE: Final = 0.5
 
 MOSTLY: Final = 2 / 3
 """A level fills the link only if this part of its traffic arrived while the link was full."""
-
-_SHARE_BESIDE_HOST: Final = LIGHT_SHARE / (1 + HOST_WEIGHT)
-"""The part of the total that a job has at least, if it shares its level only with the host's downloads."""
 
 REPEAT_S: Final = 60.0
 """A receiver is confirmed by its second heavy interval within this time. A single large message is no download."""
@@ -72,17 +69,13 @@ def find(uses: Mapping[PodUid, Use], *, full_bps: PerLevel[float], total_bps: in
     heavy = {uid for uid, use in uses.items() if use.rate_bps >= HEAVY_SHARE * total_bps}
     least_level_bps = LIGHT_SHARE * busy_rate(full_bps, host_rates=())
     for level in (level for level in Level if full_bps[level]):
-        rates_bps = {uid: use.rate_bps for uid, use in uses.items() if use.level is level}
-        level_bps = sum(rates_bps.values())
+        members = {uid: use for uid, use in uses.items() if use.level is level and use.rate_bps}
+        level_bps = sum(use.rate_bps for use in members.values())
         # If the level's pods have much less than arrived, other traffic has filled the link.
         if min(level_bps, full_bps[level]) < MOSTLY * max(level_bps, full_bps[level]):
             continue
-        least_bps = LIGHT_SHARE * busy_rate(rates_bps.values(), host_rates=())
-        for uid, rate_bps in rates_bps.items():
-            if uses[uid].is_bulk and uses[uid].cause is Cause.LEVEL:
-                is_heavy = rate_bps >= min(least_bps, _SHARE_BESIDE_HOST * total_bps)
-            else:
-                is_heavy = rate_bps >= least_bps and full_bps[level] >= least_level_bps
-            if is_heavy:
+        for uid, use in members.items():
+            is_held = use.is_bulk and use.cause is Cause.LEVEL
+            if not use.is_light and (is_held or full_bps[level] >= least_level_bps):
                 heavy.add(uid)
     return heavy

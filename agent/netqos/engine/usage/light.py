@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final
 
@@ -22,3 +23,20 @@ def busy_rate(pod_rates: Iterable[float], *, host_rates: Iterable[float]) -> flo
         if remaining < 0:
             return share
     return 0
+
+
+def unit_rate(
+    pod_rates: Iterable[tuple[float, float]], *, host_rates: Iterable[tuple[float, float]] = ()
+) -> float:
+    """Return the `busy_rate` for a weight of 1. Each rate comes with its weight.
+
+    The pods of each weight are judged apart, and the highest result counts, because all pods of a weight can be light.
+    """
+    pods: dict[float, list[float]] = defaultdict(list)
+    hosts: dict[float, list[float]] = defaultdict(list)
+    for rate, weight in pod_rates:
+        pods[weight].append(rate)
+    for rate, weight in host_rates:
+        hosts[weight].append(rate)
+    weights = pods.keys() | hosts.keys()
+    return max((busy_rate(pods[weight], host_rates=hosts[weight]) / weight for weight in weights), default=0)

@@ -7,24 +7,24 @@ from __future__ import annotations
 
 import enum
 import math
-from collections import defaultdict
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
-from netqos.engine.usage.light import LIGHT_SHARE, busy_rate
-from netqos.model.desired import Band, DesiredPod, DesiredState, Team
+from netqos.engine.usage.light import LIGHT_SHARE, busy_rate, unit_rate
+from netqos.model.desired import Band, DesiredPod, DesiredState
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
 from netqos.model.inputs import NO_LIMITS
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.model.weights import Sharer
 
 REACHED, EXCEEDED = 0.9, 1.1
 """The fractions from which a guarantee or a limit counts as reached, and as exceeded."""
 
 BUSY_SHARE: Final = 0.2
-"""From this fraction of its share, a pod is busy if it has drops, and can be held by a shared limit or a part."""
+"""From this fraction of its share, a pod is busy if it has drops, and can be held by a shared limit."""
 
 MIN_DELAYED: Final = 0.1
 """A pod without a queue of its own waits for its group if that delays more than this fraction of its packets."""
@@ -68,7 +68,8 @@ class Use(NamedTuple):
     A pod that `is_bulk` took all that `cause` allows, even if it was not seen to wait. A pod that `is_at_limit` has
     reached its own limit, although a shared limit that is no higher may be the cause. A pod that
     `is_held_by_windows` took all that was due to it at some time, and lowered receive windows kept the rest away.
-    `part_bps` is set if the cause is the level, and what the pod waits for there is its team's part.
+    `weight` is the one that the pod had in its level (`netqos.model.weights`), and `share_bps` is what a busy pod
+    of that weight got there.
     """
 
     level: Level
@@ -79,7 +80,13 @@ class Use(NamedTuple):
     is_bulk: bool = False
     is_at_limit: bool = False
     is_held_by_windows: bool = False
-    part_bps: int | None = None
+    weight: float = 1
+    share_bps: float = 0
+
+    @property
+    def is_light(self) -> bool:
+        """Whether the pod got clearly less than the busy pods of its level."""
+        return self.rate_bps < LIGHT_SHARE * self.share_bps
 
     @property
     def was_slowed(self) -> bool:
@@ -91,14 +98,14 @@ class Link(NamedTuple):
     """One direction of the uplinks. `level_bps` includes traffic that belongs to no pod, such as the host's.
 
     `observed_bps` is their rate while the agent observes, and else None. See `Use` for `held_by_windows`.
-    `parts` has the ceilings that the teams had.
+    `weights` has those that the pods had.
     """
 
     is_full: bool = False
     level_bps: PerLevel[int] = PerLevel(0, 0, 0)
     observed_bps: float | None = None
     held_by_windows: frozenset[PodUid] = frozenset()
-    parts: Mapping[Team, int] = MappingProxyType({})
+    weights: Mapping[Sharer, float] = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,23 +142,18 @@ def uses(
             8 * sums.sent_bytes / seconds,
             sums.drops,
             is_held_by_windows=pod.uid in link.held_by_windows,
+            weight=link.weights.get(Sharer(pod.uid, pod.level), 1) if link.weights else 1,
         )
         for pod, sums in measured
     }
+    pod_uses = with_shares(pod_uses, link)
     bands = desired.directions[direction].levels
-    teams = _teams_with_parts(measured, link)
-    bulk = _in_full_levels(pod_uses, bands, link, teams) if bands else set()
+    bulk = _in_full_levels(pod_uses, bands, link) if bands else set()
     group_causes = dict.fromkeys(bulk, Cause.LEVEL)
     for limit, pods in desired.shared_limits.items():
         held = _at_group_limit(pod_uses, pods, limit.bps[direction] or math.inf, link=link)
         bulk |= _busy_among(pod_uses, held)
         group_causes |= dict.fromkeys(held, Cause.SHARED_LIMIT)
-    for team, pods in teams.items():
-        held = _at_group_limit(pod_uses, pods, link.parts[team], link=link)
-        bulk |= _busy_among(pod_uses, held)
-        for uid in held:
-            group_causes[uid] = Cause.LEVEL
-            pod_uses[uid] = pod_uses[uid]._replace(part_bps=link.parts[team])
     for pod, counters in measured:
         cause = group_causes.get(pod.uid)
         if cause or pod.limits_bps[direction] or pod.packet_rates[direction]:
@@ -183,32 +185,30 @@ def pods_and_downloads(desired: DesiredState) -> Sequence[DesiredPod]:
     return (*desired.pods, downloads)
 
 
-def _teams_with_parts(
-    measured: Sequence[tuple[DesiredPod, PodCounters]], link: Link
-) -> dict[Team, list[DesiredPod]]:
-    pods_by_team: dict[Team, list[DesiredPod]] = defaultdict(list)
-    for pod, _counters in measured if link.parts else ():
-        if (team := Team(pod.namespace, pod.level)) in link.parts:
-            pods_by_team[team].append(pod)
-    return pods_by_team
+def with_shares(pod_uses: Mapping[PodUid, Use], link: Link) -> dict[PodUid, Use]:
+    """Give each pod that had traffic its share of its level."""
+    judged = dict(pod_uses)
+    for level in Level:
+        members = {uid: use for uid, use in pod_uses.items() if use.level is level and use.rate_bps}
+        pod_rates = {uid: (use.rate_bps, use.weight) for uid, use in members.items()}
+        # This is the host's traffic, or that of a pod without counters, as when it has just changed its level.
+        other_bps = max(link.level_bps[level] - sum(use.rate_bps for use in members.values()), 0)
+        host_rates = [(other_bps, 1), pod_rates.pop(DOWNLOADS_UID, (0, 1))]
+        unit_bps = unit_rate(pod_rates.values(), host_rates=host_rates)
+        judged |= {uid: use._replace(share_bps=use.weight * unit_bps) for uid, use in members.items()}
+    return judged
 
 
-def _in_full_levels(
-    pod_uses: Mapping[PodUid, Use],
-    bands: PerLevel[Band],
-    link: Link,
-    teams: Mapping[Team, Sequence[DesiredPod]],
-) -> set[PodUid]:
-    """Return the busy pods of the levels that would take more.
-
-    The `teams` have parts, so their pods get smaller shares than the others, and are compared only within their team.
-    """
+def _in_full_levels(pod_uses: Mapping[PodUid, Use], bands: PerLevel[Band], link: Link) -> set[PodUid]:
+    """Return the busy pods of the levels that would take more."""
     if link.observed_bps is not None:
         return set()
-    members: dict[Level, dict[PodUid, float]] = defaultdict(dict)
-    for uid, use in pod_uses.items():
-        members[use.level][uid] = use.rate_bps
-    rates_bps = {level: max(sum(members[level].values()), link.level_bps[level]) for level in Level}
+    rates_bps = {
+        level: max(
+            sum(use.rate_bps for use in pod_uses.values() if use.level is level), link.level_bps[level]
+        )
+        for level in Level
+    }
 
     def is_full(level: Level) -> bool:
         # A lower level borrows only what this one leaves. If it does, only this level's ceiling can be in the way.
@@ -219,31 +219,8 @@ def _in_full_levels(
             band.guarantee_bps if link.is_full and not is_lending else band.ceiling_bps
         )
 
-    def share_bps(level: Level, uids: Set[PodUid]) -> float:
-        own = members[level]
-        # This is the host's traffic, or that of a pod without counters, as when it has just changed its level.
-        other_bps = rates_bps[level] - sum(own.values())
-        pods_bps = [own[uid] for uid in uids - {DOWNLOADS_UID}]
-        return busy_rate(pods_bps, host_rates=(other_bps, own.get(DOWNLOADS_UID, 0)))
-
-    def busy(level: Level) -> set[PodUid]:
-        busy_uids: set[PodUid] = set()
-        without_part = set(members[level])
-        for team, pods in teams.items():
-            if team.level is level:
-                team_uids = [pod.uid for pod in pods]
-                # Its jobs may have stopped, and its fastest pod is then a service.
-                least_bps = BUSY_SHARE * min(link.parts[team], rates_bps[level]) / len(team_uids)
-                busy_in_team = _busy_among(pod_uses, team_uids)
-                busy_uids |= {uid for uid in busy_in_team if pod_uses[uid].rate_bps >= least_bps}
-                without_part.difference_update(team_uids)
-        open_share_bps = share_bps(level, members[level].keys())
-        if len(without_part) < len(members[level]):
-            # The pods without a part may all be light, so their share is at least that of the whole level.
-            open_share_bps = max(open_share_bps, share_bps(level, without_part))
-        return busy_uids | {uid for uid in without_part if is_busy(pod_uses[uid], open_share_bps)}
-
-    return {uid for level in filter(is_full, Level) for uid in busy(level)}
+    full_levels = set(filter(is_full, Level))
+    return {uid for uid, use in pod_uses.items() if use.level in full_levels and is_busy(use, use.share_bps)}
 
 
 def is_busy(use: Use, share_bps: float) -> bool:
@@ -261,7 +238,7 @@ def _busy_among(pod_uses: Mapping[PodUid, Use], uids: Sequence[PodUid]) -> set[P
 def _at_group_limit(
     pod_uses: Mapping[PodUid, Use], pods: Sequence[DesiredPod], limit_bps: float, *, link: Link
 ) -> list[PodUid]:
-    """Return the pods that a reached shared limit or part may hold. It covers only what the uplinks carry."""
+    """Return the pods that a reached shared limit may hold. It covers only what the uplinks carry."""
     rates_bps = {pod.uid: use.rate_bps for pod in pods if (use := pod_uses.get(pod.uid)) and use.rate_bps}
     sum_bps = sum(rates_bps.values())
     is_reached = (

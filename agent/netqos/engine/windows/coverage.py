@@ -23,6 +23,9 @@ MEMORY_S: Final = 10.0
 MIN_DOWNLOAD_BYTES: Final = 1_000_000
 """A pod with fewer recent bytes has no download to speak of."""
 
+COVERED_SHARE: Final = 0.9
+"""A receiver is covered if windows have bounded this part of its recent downloads."""
+
 
 Counters = Mapping[tuple[PodUid, int], Mapping[Treatment, int]]
 """The window programs' running totals of bytes, by receiver and its key in the programs' map."""
@@ -40,6 +43,15 @@ class Coverage:
     shaped_bytes: Mapping[PodUid, float] = field(default_factory=dict)
     seen_bytes: Mapping[PodUid, Downloads] = field(default_factory=dict)
     downloads: Mapping[PodUid, Downloads] = field(default_factory=dict)
+
+    @property
+    def covered(self) -> set[PodUid]:
+        """The receivers whose recent downloads were nearly all bounded."""
+        return {
+            uid
+            for uid, own in self.downloads.items()
+            if own.get(Treatment.BOUNDED, 0) >= COVERED_SHARE * sum(own.values())
+        }
 
 
 def step(

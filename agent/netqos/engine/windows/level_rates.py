@@ -6,7 +6,11 @@ confirms itself. One that is too high only lets the backend's queue grow. So eve
 For example, the total is 1000 and L2's guarantee is 200. A pod in L0 receives 50, a service in L1 100, and a job in L2
 all that is left. When a job in L1 starts, the level rate of its group is 1000 - 50 - 100 - 200 = 650.
 
-A team that is held to its part of the level is a group of its own, whose level rate is that part.
+The rates are up to a second old, so the level rates can add up to more than the link carries. A group therefore also
+gets a *link rate*: its windows stop growing while all groups together receive that much. Here it is 650 + 200 = 850.
+
+On a full link, a group's windows still grow up to its *sure rate*, or the windows would decide the levels' shares.
+That rate is the group's part of its level's guarantee, or its whole level rate while a lower level borrows.
 """
 
 from __future__ import annotations
@@ -15,10 +19,10 @@ from collections.abc import Mapping, Set
 from typing import Final, NamedTuple
 
 from netqos.engine.usage.record import Use
-from netqos.model.desired import Band, Team
+from netqos.model.desired import Band
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level, PerLevel
-from netqos.model.windows import GROUP_KINDS, MAX_TEAM_GROUPS, REST_OF_HOST_UID, Group
+from netqos.model.windows import REST_OF_HOST_UID, Group, GroupRates
 
 _GUARANTEE_MARGIN: Final = 1.06
 """Windows may cost a few percent of the level rate, which must not come out of a guarantee."""
@@ -34,63 +38,60 @@ class Ingress(NamedTuple):
     latest_bps: PerLevel[int] | None = None
 
 
-class Lease(NamedTuple):
-    """The key of each receiver's group, and the level rate for each key."""
+def group_rates(members: Mapping[Group, Set[PodUid]], ingress: Ingress) -> dict[Group, GroupRates]:
+    """Return the rates of the groups that get a lease. `members` has the receivers whose traffic the programs see."""
+    by_level = {level: {uid for uid, use in ingress.uses.items() if use.level is level} for level in Level}
 
-    keys: Mapping[PodUid, int]
-    level_bps: Mapping[int, int]
+    def present_bps(uids: Set[PodUid]) -> int:
+        return round(sum(_rate_bps(ingress, level, in_level & uids) for level, in_level in by_level.items()))
 
-
-def lease(
-    group_of: Mapping[PodUid, Group],
-    followed: Set[PodUid],
-    ingress: Ingress,
-    *,
-    team_of: Mapping[PodUid, Team],
-    parts: Mapping[Team, int],
-) -> Lease:
-    """Return the groups and their rates. The programs see the traffic of the `followed` receivers."""
-    keys: dict[PodUid, int] = dict(group_of)
-    level_bps: dict[int, int] = {}
-    for group in set(group_of.values()) - {Group.UNBOUNDED}:
-        members = {uid for uid, own in group_of.items() if own is group}
-        whole_bps = left_bps = level_rate(group, members & followed, ingress)
-        teams = {team_of[uid] for uid in members & followed if team_of.get(uid) in parts}
-        for number, team in enumerate(sorted(teams, key=lambda team: team.namespace)[:MAX_TEAM_GROUPS], 1):
-            key = group + number * GROUP_KINDS
-            own = {uid for uid in members if team_of.get(uid) == team}
-            keys |= dict.fromkeys(own, key)
-            level_bps[key] = parts[team]
-            left_bps -= min(parts[team], round(_rate_bps(ingress, group.level, own & ingress.uses.keys())))
-        # The others may always have as much as a team does, because their own part is unknown.
-        level_bps[group] = max(left_bps, whole_bps // (len(teams) + 1))
-    return Lease(keys, level_bps)
+    counted = set[PodUid]().union(*members.values())
+    room_bps = ingress.total_bps - present_bps(ingress.uses.keys() - counted)
+    borrowing = [
+        level for level in Level if present_bps(by_level[level]) > ingress.bands[level].guarantee_bps
+    ]
+    rates = {}
+    for group, own in members.items():
+        level_bps = level_rate(group, own, ingress)
+        link_bps = min(level_bps + present_bps(counted - own), room_bps)
+        sure_bps = _with_margin(ingress.bands[group.level]) - present_bps(by_level[group.level] - own)
+        if any(level.value > group.level.value for level in borrowing):
+            sure_bps = level_bps
+        rates[group] = GroupRates(level_bps, max(level_bps, link_bps), max(sure_bps, 0))
+    return rates
 
 
 def level_rate(group: Group, members: Set[PodUid], ingress: Ingress) -> int:
     """Return the rate that all other receivers leave for the group's `members`, within its level's band."""
     left_bps = float(ingress.total_bps)
-    rivals_bps = 0.0
-    rival_count = 0
+    rivals_bps = rival_weight = 0.0
     for level in Level:
         others = {uid for uid, use in ingress.uses.items() if use.level is level and uid not in members}
         heavy = others & ingress.heavy
         others_bps = _rate_bps(ingress, level, others)
         if level is group.level:
             rivals_bps = min(others_bps, _rate_bps(ingress, level, heavy))
-            rival_count = len(heavy)
+            rival_weight = _weight(ingress, heavy)
             others_bps -= rivals_bps
         elif level.value > group.level.value and heavy:
             others_bps = min(others_bps, ingress.bands[level].guarantee_bps)
         left_bps -= others_bps
-    # A heavy receiver in the same level may have taken what the members left, but is due only an equal share.
-    member_count = max(1, len(members & ingress.heavy))
-    left_bps -= min(rivals_bps, left_bps * rival_count / (rival_count + member_count))
+    # A heavy receiver in the same level may have taken what the members left, but is due only its share.
+    member_weight = max(1, _weight(ingress, members & ingress.heavy))
+    left_bps -= min(rivals_bps, left_bps * rival_weight / (rival_weight + member_weight))
     band = ingress.bands[group.level]
     ceiling_bps = (
         ingress.total_bps if group is Group.HOST else band.ceiling_bps
     )  # no ceiling holds unshaped traffic
-    return min(round(max(left_bps, _GUARANTEE_MARGIN * band.guarantee_bps)), ceiling_bps)
+    return min(max(round(left_bps), _with_margin(band)), ceiling_bps)
+
+
+def _with_margin(band: Band) -> int:
+    return round(_GUARANTEE_MARGIN * band.guarantee_bps)
+
+
+def _weight(ingress: Ingress, uids: Set[PodUid]) -> float:
+    return sum(ingress.uses[uid].weight if uid in ingress.uses else 1 for uid in uids)
 
 
 def _rate_bps(ingress: Ingress, level: Level, uids: Set[PodUid]) -> float:

@@ -23,7 +23,8 @@ from netqos.host.pod_programs import U32, PodPrograms
 from netqos.linux.ebpf import libbpf
 from netqos.linux.ebpf.syscall import Descriptor
 from netqos.linux.traffic_control import tc
-from netqos.model.windows import COUNTED, GROUP_KINDS, Group, Treatment
+from netqos.model.weights import fixed_point
+from netqos.model.windows import COUNTED, Group, GroupRates, Treatment
 
 LEASE_S: Final = 4.0
 
@@ -40,7 +41,8 @@ _MIN_QUEUE_S: Final = 0.0005
 _MAX_QUEUE_S: Final = 0.002
 """The windows allow for a queue of about one and a half GSO packets, within these times."""
 
-_SETTINGS: Final = struct.Struct("=QIII??")
+_SETTINGS: Final = struct.Struct("=QIIIII?")
+_MEMBERSHIP: Final = struct.Struct("=II?")
 _CONNECTION: Final = struct.Struct("=4xIQ")
 _ESTABLISHED: Final = 3  # enum stage
 _POD: Final = struct.Struct(f"=8xQ{len(COUNTED)}Q")
@@ -56,6 +58,14 @@ class PodState(NamedTuple):
 
     held_cycles: int
     treated_bytes: Mapping[Treatment, int]
+
+
+class Membership(NamedTuple):
+    """A receiver's group, its weight (`netqos.model.weights`), and whether its windows last through long pauses."""
+
+    group: Group
+    weight: float = 1
+    covers_pauses: bool = False
 
 
 class InnerHook(NamedTuple):
@@ -84,8 +94,8 @@ class WindowPrograms(PodPrograms):
         self.can_adopt = False
         """Whether the loaded programs can read the sockets of running connections."""
         self._inner_hooks: Mapping[int, InnerHook] = {}
-        self._groups: Mapping[int, int] = {}
-        self._leased: set[int] = set()
+        self._memberships: Mapping[int, Membership] = {}
+        self._leased: set[Group] = set()
         self._quota = MAX_POD_CONNECTIONS
         self._expired = Counter[int]()
         """The entries of each device that `expire` has deleted. The programs still count them."""
@@ -106,49 +116,37 @@ class WindowPrograms(PodPrograms):
                 self._write_quota(index)
         await super().watch(devices, origins)
 
-    def set_groups(self, groups: Mapping[int, int]) -> None:
+    def set_groups(self, memberships: Mapping[int, Membership]) -> None:
         """Put the receivers into these groups, by their keys in `nq_pods`. Call it before a receiver is added.
 
         A receiver that changes its group keeps its connections.
         """
-        for key, group in groups.items() - self._groups.items():
-            if key in self.attached:
-                self._map("nq_groups").set(U32.pack(key), U32.pack(group))
-        self._groups = dict(groups)
+        changed = memberships.items() - self._memberships.items()
+        self._memberships = dict(memberships)
+        for key in self.attached.intersection(dict(changed)):
+            self._write_membership(key)
 
     def lower(
-        self, *, total_bps: int, level_bps: Mapping[int, int], split_kinds: Collection[Group] = ()
+        self, *, total_bps: int, rates: Mapping[Group, GroupRates], split_groups: Collection[Group] = ()
     ) -> None:
         """Lower the windows of these groups for the next `LEASE_S`.
 
         The leases of other groups run out by themselves. If they ended here, a receiver that is about to leave such a
         group would offer its socket's whole window, which cannot be taken back.
 
-        `level_bps` is the part of the ingress total that each group's receivers can get together. The groups of one
-        level divide the level's queue in proportion to that. The backend serves the groups of `split_kinds` in turns of
-        one frame.
+        The backend serves the `split_groups` in turns of one frame.
         """
-        kind_bps = Counter[int]()
-        for group, rate_bps in level_bps.items():
-            kind_bps[group % GROUP_KINDS] += rate_bps
-
-        def own_total_bps(group: int) -> int:
-            sum_bps = kind_bps[group % GROUP_KINDS]
-            return total_bps * level_bps[group] // sum_bps if sum_bps else total_bps
-
-        beside_parts = {group % GROUP_KINDS for group in level_bps if group >= GROUP_KINDS}
         queue_s = min(max(8 * _QUEUE_BYTES / total_bps, _MIN_QUEUE_S), _MAX_QUEUE_S)
         self._write_settings(
             {
                 group: _SETTINGS.pack(
                     round((time.monotonic() + LEASE_S) * _US_PER_S),
-                    own_total_bps(group) // _BPS_PER_BYTE_PER_MS,
-                    rate_bps // _BPS_PER_BYTE_PER_MS,
+                    total_bps // _BPS_PER_BYTE_PER_MS,
+                    *(rate_bps // _BPS_PER_BYTE_PER_MS for rate_bps in own_rates),
                     round(queue_s * _US_PER_S),
-                    group % GROUP_KINDS in split_kinds,
-                    group in beside_parts,
+                    group in split_groups,
                 )
-                for group, rate_bps in level_bps.items()
+                for group, own_rates in rates.items()
             }
         )
 
@@ -206,7 +204,7 @@ class WindowPrograms(PodPrograms):
             key = ipaddress.ip_address(address).packed.rjust(_ADDRESS_BYTES, b"\0")
             self._map("nq_devices").set(key, U32.pack(index))
         self._write_quota(index)
-        self._map("nq_groups").set(U32.pack(index), U32.pack(self._groups[index]))
+        self._write_membership(index)
         self._map("nq_pods").set(U32.pack(index), U32.pack(index in self._beside_ingress_qdisc))
 
     def _delete_entries(self, devices: AbstractSet[int]) -> None:
@@ -224,10 +222,16 @@ class WindowPrograms(PodPrograms):
             if _device_of(key) in devices:
                 connections.delete(key)
 
+    def _write_membership(self, index: int) -> None:
+        group, weight, covers_pauses = self._memberships[index]
+        self._map("nq_groups").set(
+            U32.pack(index), _MEMBERSHIP.pack(group, fixed_point(weight), covers_pauses)
+        )
+
     def _write_quota(self, index: int) -> None:
         self._map("nq_max_entries").set(U32.pack(index), _U64.pack(self._quota + self._expired[index]))
 
-    def _write_settings(self, settings: Mapping[int, bytes]) -> None:
+    def _write_settings(self, settings: Mapping[Group, bytes]) -> None:
         self._leased |= settings.keys()
         for group, value in settings.items() if self._objects else ():
             self._map("nq_settings").set(U32.pack(group), value)

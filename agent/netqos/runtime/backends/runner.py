@@ -15,10 +15,11 @@ from functools import partial
 from netqos.backend import Backend, Balancing, Capabilities, Discoverable, Dividing
 from netqos.errors import NetqosError
 from netqos.host.clock import Clock
-from netqos.model.desired import NO_PARTS, NOTHING, DesiredState, Parts
+from netqos.model.desired import NOTHING, DesiredState
 from netqos.model.health import Finding, Severity, error
 from netqos.model.levels import Direction
 from netqos.model.plan import ApplyResult, Failure, Operation, Plan, Verb
+from netqos.model.weights import NO_WEIGHTS, Weights
 from netqos.runtime.backends import retries
 from netqos.runtime.backends.convergence import Convergence
 from netqos.runtime.loop.attach import Policies, attach_loop
@@ -66,7 +67,7 @@ class BackendRunner:
         self._must_observe = False
         self._lock = asyncio.Lock()
         self._is_closed = False
-        self._has_parts = False
+        self._has_weights = False
         self._clock = clock
         self._raised_s: Mapping[tuple[str, str], float] = {}
 
@@ -226,13 +227,13 @@ class BackendRunner:
                 return False
             return self._problem is not None or await self.backend.balance()
 
-    async def set_parts(self, parts: Parts) -> bool:
-        """Call `Dividing.set_parts`, whose exceptions propagate. Return whether the backend could be asked."""
+    async def set_weights(self, weights: Weights) -> bool:
+        """Call `Dividing.set_weights`, whose exceptions propagate. Return whether the backend could be asked."""
         async with self._lock, asyncio.timeout(DEADLINE_S):
             if self._is_closed or not (self.is_available and isinstance(self.backend, Dividing)):
                 return False
-            self._has_parts |= parts != NO_PARTS
-            await self.backend.set_parts(parts)
+            self._has_weights |= weights != NO_WEIGHTS
+            await self.backend.set_weights(weights)
             return True
 
     def view(self) -> BackendView:
@@ -251,6 +252,7 @@ class BackendRunner:
             pending=pending.counts,
             modes=pending.plan.modes,
             raised_s=self._raised_s,
+            has_weights=isinstance(self.backend, Dividing),
         )
 
     def findings(self) -> tuple[Finding, ...]:
@@ -263,12 +265,12 @@ class BackendRunner:
         return (*capability, *plan.findings, *self._unapplied(), *deferred)
 
     async def close(self) -> None:
-        """Stop the control loop and close the backend, leaving all enforcement but the teams' parts in place."""
+        """Stop the control loop and close the backend, leaving all enforcement but the pods' weights in place."""
         try:
-            if self._has_parts:
-                await self.set_parts(NO_PARTS)
+            if self._has_weights:
+                await self.set_weights(NO_WEIGHTS)
         except Exception as problem:  # noqa: BLE001 - a plugin must not crash the daemon
-            self._fail("set_parts", problem)
+            self._fail("set_weights", problem)
         async with self._lock:
             self._is_closed = True
             self.loop.stop()

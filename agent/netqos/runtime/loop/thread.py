@@ -51,8 +51,6 @@ class FastLoop:
         self.settings = settings
         self.has_bystanders = False
         """Whether ingress headroom would help a pod (`netqos.engine.usage.bystanders`). Any thread may set it."""
-        self.may_stand_by = False
-        """Whether the headroom may outlast a job's pauses (`netqos.engine.control.bursts`). Any thread may set it."""
         self._on_lost = on_lost
         self._on_tick = on_tick
         self._on_idle = on_idle
@@ -156,7 +154,6 @@ class FastLoop:
                     started_s,
                     self.settings,
                     has_bystanders=self.has_bystanders,
-                    may_stand_by=self.may_stand_by,
                     suspect_directions=self._suspect_directions(),
                 )
             except (NetqosError, OSError) as problem:

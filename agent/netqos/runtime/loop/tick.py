@@ -86,7 +86,6 @@ class Controller:
         self.writes = 0
         self._withholding: Withholding | None = None
         self._without_headroom: Mapping[Unit, LoopPolicy] = {}
-        self._without_standby: Mapping[Unit, LoopPolicy] = {}
         self._state = Steering(states={})
         self._settles_s: dict[Direction, float] = {}
         self._schedule = Schedule({}, 0.0)
@@ -108,9 +107,6 @@ class Controller:
         self._without_headroom = {
             unit: replace(policy, max_headroom_bps=0) for unit, policy in policies.items()
         }
-        self._without_standby = {
-            unit: replace(policy, keeps_headroom=False) for unit, policy in policies.items()
-        }
         self.attachment = attachment
 
     def detach(self) -> None:
@@ -130,21 +126,18 @@ class Controller:
         settings: LoopSettings,
         *,
         has_bystanders: bool = False,
-        may_stand_by: bool = False,
         suspect_directions: Collection[Direction] = (),
     ) -> tuple[DecisionContext, ...] | None:
         """Run one tick and return its decisions, or None if no unit is due.
 
-        Headroom is taken only for bystanders, and outlasts the pause between two bursts only if it `may_stand_by`.
-        In `suspect_directions`, single ticks must show whether the path is slower than the total.
+        Headroom is taken only for bystanders. In `suspect_directions`, single ticks must show whether the path is
+        slower than the total.
         """
         attachment = self.attachment
         due = self._schedule.due(now_s)
         if attachment is None or not due:
             return None
-        policies = self._without_headroom
-        if has_bystanders:
-            policies = attachment.policies if may_stand_by else self._without_standby
+        policies = attachment.policies if has_bystanders else self._without_headroom
         decided = self._run_round(attachment.path, policies, due)
         for context in decided:
             direction = context.decision.unit.direction
@@ -202,7 +195,7 @@ class Controller:
                     room_bps=decision.room_bps,
                     guarantees_bps=decision.guarantees_bps,
                 )
-            self._withhold(context, context.state.headroom.applied_bps)
+            self._withhold(context, context.state.headroom.bps)
         if (listener := self.on_sample) is not None:
             listener(
                 Taken(before=before, after=after, samples=samples, policies=policies, decisions=decisions)

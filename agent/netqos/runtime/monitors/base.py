@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -41,7 +40,6 @@ class Monitor(ABC):
 
     def __init__(self) -> None:
         """Start without a reading."""
-        self._is_woken = asyncio.Event()
         self.reset()
 
     @abstractmethod
@@ -60,15 +58,8 @@ class Monitor(ABC):
         """
 
     async def pause(self, seconds: float) -> None:
-        """Wait until the next check is due, or until `wake_up` is called."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await self._is_woken.wait()
-        self._is_woken.clear()
-
-    def wake_up(self) -> None:
-        """Ask for the next check now. During a check, another one follows at once."""
-        self._is_woken.set()
+        """Wait until the next check is due."""
+        await asyncio.sleep(seconds)
 
     async def close(self) -> None:  # noqa: B027 - most monitors own nothing
         """Release the monitor's sockets and kernel objects."""

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from netqos.backend import Balancing
-from netqos.model.desired import Parts
 from netqos.model.ids import PodUid
+from netqos.model.weights import Weights
 from netqos.runtime.reconciler import Reconciler
 
 
@@ -15,11 +15,10 @@ class Controls:
         """Act on whichever backends the reconciler runs at the time."""
         self._reconciler = reconciler
 
-    def set_headroom(self, *, has_bystanders: bool, may_stand_by: bool, has_other_senders: bool) -> None:
+    def set_headroom(self, *, has_bystanders: bool, has_other_senders: bool) -> None:
         """Allow or forbid ingress headroom, and have the loops forget what they know of senders that have changed."""
         for runner in self._reconciler.backend_set.runners.values():
             runner.loop.has_bystanders = has_bystanders
-            runner.loop.may_stand_by = may_stand_by
             if has_other_senders:
                 runner.loop.forget_senders()
 
@@ -27,10 +26,10 @@ class Controls:
         """Give exactly these pods a long ingress queue."""
         self._reconciler.inputs.overloading.set(pods)
 
-    async def set_parts(self, parts: Parts) -> bool:
-        """Give exactly these teams a ceiling, and return whether a backend can do that."""
+    async def set_weights(self, weights: Weights) -> bool:
+        """Give exactly these pods a weight above 1, and return whether a backend can do that."""
         runners = tuple(self._reconciler.backend_set.runners.values())
-        return True in [await runner.set_parts(parts) for runner in runners]
+        return True in [await runner.set_weights(weights) for runner in runners]
 
     async def balance(self) -> bool:
         """Call `Balancing.balance` on the backends that have it, and return whether any is still active."""

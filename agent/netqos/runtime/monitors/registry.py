@@ -22,12 +22,12 @@ from netqos.runtime.monitors.headroom import HeadroomMonitor
 from netqos.runtime.monitors.host_downloads import DownloadsMonitor
 from netqos.runtime.monitors.host_ports import HostPortMonitor
 from netqos.runtime.monitors.link import LinkMonitor
-from netqos.runtime.monitors.parts import PartsMonitor
 from netqos.runtime.monitors.short_intervals import ShortIntervalMonitor
 from netqos.runtime.monitors.slow_counters import SlowCounterMonitor
 from netqos.runtime.monitors.sustained import SustainedMonitor
 from netqos.runtime.monitors.tunnel_carriers import TunnelCarrierMonitor
 from netqos.runtime.monitors.usage import UsageMonitor
+from netqos.runtime.monitors.weights import WeightMonitor
 from netqos.runtime.monitors.windows import WindowMonitor
 from netqos.status.rates.means import RateLog
 from netqos.telemetry.logs import get_logger
@@ -69,20 +69,19 @@ class Monitors:
         self._add("guarantees", GuaranteeMonitor())
         self.allowances = self._add("allowances", AllowanceMonitor())
         self._add("balancing", BalancingMonitor(self.usage, controls))
-        parts = self._add("parts", PartsMonitor(self.usage, rates, controls))
+        self._add("weights", WeightMonitor(self.usage, controls))
         self._add("bonds", BondMemberMonitor())
         self._add("counters", SlowCounterMonitor())
         self._add("downloads", DownloadsMonitor())
         self.evidence = self._add("evidence", EvidenceMonitor(clock.monotonic))
         self.excess = self._add("excess", ExcessMonitor())
-        headroom = self._add("headroom", HeadroomMonitor(self.usage, parts, controls))
+        headroom = self._add("headroom", HeadroomMonitor(self.usage, controls))
         self.sustained = self._add("sustained", sustained)
         self.delay = self._add("delay", delay)
         self.link = self._add("link", LinkMonitor(sustained, self.usage, self.delay, rates))
         self.host_ports = self._add("ports", HostPortMonitor(self.link))
         self._add("tunnels", TunnelCarrierMonitor())
         self.windows = self._add("windows", WindowMonitor(clock.monotonic, self.usage, headroom))
-        parts.on_new_ingress_part = self.windows.wake_up
 
     def findings(self) -> tuple[Finding, ...]:
         """Return the monitors' findings and failures."""

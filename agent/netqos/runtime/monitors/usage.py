@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from typing import Final
 
 from netqos.engine.usage import crowding, heavy, history, observation, record
@@ -16,13 +16,14 @@ from netqos.engine.usage.observation import Moved, Observation
 from netqos.engine.usage.past_pods import PastPods, PodBytes
 from netqos.engine.usage.peaks import Peaks
 from netqos.engine.usage.record import Cause, Interval, Key, Link, PodCounters
-from netqos.engine.usage.team_loads import Leaf
+from netqos.engine.usage.shares import Leaf
 from netqos.host.network.pod_traffic import DeviceReading
 from netqos.model.composed import Composition
-from netqos.model.desired import NO_PARTS, DesiredPod
+from netqos.model.desired import DesiredPod
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.model.weights import NO_WEIGHTS
 from netqos.runtime.monitors.base import Monitor, Sources
 from netqos.runtime.monitors.link_bytes import LinkBytes
 from netqos.status.rates.means import RateLog
@@ -55,8 +56,10 @@ class UsageMonitor(Monitor):
         super().__init__()
         self._rates = rates
         self.link_bytes = LinkBytes()
-        self.parts = NO_PARTS
-        """The teams' ceilings, as `PartsMonitor` has last applied them."""
+        self.covered_by_windows: Set[PodUid] = frozenset()
+        """The receivers whose downloads `WindowMonitor` bounds."""
+        self.weights = NO_WEIGHTS
+        """The pods' weights, as `WeightMonitor` has last applied them."""
 
     def reset(self) -> None:
         """Forget all intervals."""
@@ -179,10 +182,10 @@ class UsageMonitor(Monitor):
     def _link(self, sources: Sources, direction: Direction) -> Link:
         decisions = [context.decision for context in sources.decisions(direction)]
         if not any(decision.contention for decision in decisions):
-            return Link(parts=self.parts[direction])
+            return Link(weights=self.weights[direction])
         means = [self._rates.around(decision).rates_bps for decision in decisions]
         level_bps = PerLevel(*map(sum, zip(*means, strict=True)))
-        return Link(is_full=True, level_bps=level_bps, parts=self.parts[direction])
+        return Link(is_full=True, level_bps=level_bps, weights=self.weights[direction])
 
     def _observe(
         self, composition: Composition, last: DeviceReading, now: DeviceReading

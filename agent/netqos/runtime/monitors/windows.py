@@ -9,22 +9,23 @@ from dataclasses import replace
 from typing import Final
 
 from netqos.backend import Backend, EnteringPods, Splitting
-from netqos.engine.usage.record import pods_and_downloads
 from netqos.engine.windows import coverage
 from netqos.engine.windows.coverage import Coverage
 from netqos.engine.windows.host_owners import host_owners
-from netqos.engine.windows.level_rates import Ingress, lease
+from netqos.engine.windows.level_rates import Ingress, group_rates
 from netqos.engine.windows.receivers import Receiver, choose, groups, is_lowering
 from netqos.host.evidence.origins import origins
 from netqos.host.windows.hazards import find_hazard
-from netqos.host.windows.programs import InnerHook, PodState
+from netqos.host.windows.programs import InnerHook, Membership, PodState
 from netqos.host.windows.uplinks import NodeWindowPrograms, link_headers
 from netqos.linux.reader import READ_ERRORS
-from netqos.model.desired import DesiredState, Team
+from netqos.model.desired import DesiredState
+from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
 from netqos.model.inputs import WindowScope
 from netqos.model.levels import Direction
 from netqos.model.traffic import counter_increase
+from netqos.model.weights import Sharer
 from netqos.model.windows import REST_OF_HOST_UID, Group, State, Treatment, WindowReport
 from netqos.runtime.monitors.attaching import watch_and_log
 from netqos.runtime.monitors.base import Monitor, Sources
@@ -70,10 +71,10 @@ class WindowMonitor(Monitor):
     def __init__(
         self, monotonic: Callable[[], float], usage: UsageMonitor, headroom: HeadroomMonitor
     ) -> None:
-        """Read the receivers' traffic from both monitors, and report the throttled pods to `usage`."""
+        """Read the receivers' traffic from both monitors, and report the covered and throttled pods to `usage`."""
+        self._usage = usage
         super().__init__()
         self._programs = NodeWindowPrograms(monotonic)
-        self._usage = usage
         self._traffic = WindowTraffic(usage, headroom)
         self._has_started = False
         self._is_ingress_queued: bool | None = None
@@ -87,6 +88,7 @@ class WindowMonitor(Monitor):
         self._read_s = -math.inf
         self._rest_of_host_bps = 0.0
         self._coverage = Coverage()
+        self._usage.covered_by_windows = frozenset()
         self._settled_s = -math.inf
         self._upkeep_s = -math.inf
 
@@ -112,9 +114,9 @@ class WindowMonitor(Monitor):
         active = self._traffic.active(desired, now_s)
         group_of = groups(receivers, active, heavy=ingress.heavy)
         # The lease comes first, because attaching can take long, or fail.
-        group_keys = self._lease(sources, desired, group_of, ingress)
+        self._lease(sources, desired, group_of, ingress)
         keys = self._keys
-        await self._follow(sources, desired, receivers, group_keys)
+        await self._follow(sources, desired, receivers, group_of)
         if self._keys != keys:
             self._lease(sources, desired, group_of, ingress)
         is_active = is_lowering(group_of, active, heavy=ingress.heavy)
@@ -207,39 +209,47 @@ class WindowMonitor(Monitor):
                 receivers,
                 counters={(keys[key], key): state.treated_bytes for key, state in self._states.items()},
             )
+            self._usage.covered_by_windows = self._coverage.covered
         return 8 * host_bytes / seconds
 
     def _lease(
         self, sources: Sources, desired: DesiredState, group_of: Mapping[PodUid, Group], ingress: Ingress
-    ) -> Mapping[PodUid, int]:
-        """Put the receivers into their groups, give a lease to each group that has any, and return the groups' keys."""
+    ) -> None:
+        """Put the receivers into their groups, and give a lease to each group that has any."""
         followed = group_of.keys() & self._keys.values()
-        parts = self._usage.parts.rx
-        pods = pods_and_downloads(desired) if parts else ()
-        team_of = {pod.uid: Team(pod.namespace, pod.level) for pod in pods}
-        group_keys, level_bps = lease(group_of, followed, ingress, team_of=team_of, parts=parts)
-        split_kinds = {
+        members = {
+            group: {uid for uid in followed if group_of[uid] is group}
+            for group in set(group_of.values()) - {Group.UNBOUNDED}
+        }
+        split_groups = {
             Group.of(level)
             for backend in _backends(sources)
             if isinstance(backend, Splitting)
             for level in backend.split_ingress_levels()
         }
-        self._programs.lower(total_bps=ingress.total_bps, level_bps=level_bps, split_kinds=split_kinds)
-        self._set_groups(group_keys)
-        return group_keys
-
-    def _set_groups(self, group_of: Mapping[PodUid, int]) -> None:
-        """Give every key its receiver's group, also the keys that are about to be added."""
-        self._programs.set_groups(
-            {key: group_of.get(uid, Group.UNBOUNDED) for key, uid in self._devices.items()}
+        self._programs.lower(
+            total_bps=ingress.total_bps, rates=group_rates(members, ingress), split_groups=split_groups
         )
+        self._set_groups(desired, group_of)
+
+    def _set_groups(self, desired: DesiredState, group_of: Mapping[PodUid, Group]) -> None:
+        """Give every key its receiver's group and weight, also the keys that are about to be added."""
+        memberships = {}
+        for key, uid in self._devices.items():
+            group = group_of.get(uid, Group.UNBOUNDED)
+            memberships[key] = Membership(
+                group,
+                weight=self._usage.weights.rx.get(Sharer(uid, group.level), 1),
+                covers_pauses=group is not Group.L2 and not (uid == DOWNLOADS_UID and desired.has_only_pulls),
+            )
+        self._programs.set_groups(memberships)
 
     async def _follow(
         self,
         sources: Sources,
         desired: DesiredState,
         receivers: Mapping[PodUid, Receiver],
-        group_of: Mapping[PodUid, int],
+        group_of: Mapping[PodUid, Group],
     ) -> None:
         programs = self._programs
         now_s = sources.clock.monotonic()
@@ -272,7 +282,7 @@ class WindowMonitor(Monitor):
             return
         self._devices = {index: uid for uid in addresses for index in reading.devices.get(uid, ())}
         self._devices |= programs.set_host(owners, link_headers(reading))
-        self._set_groups(group_of)
+        self._set_groups(desired, group_of)
         await programs.set_inner_hooks(
             {
                 index: InnerHook(inner_devices[index], addresses[uid])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple, assert_never
 
@@ -9,7 +10,6 @@ from netqos.engine.pods.level import KUBERNETES_CLASS
 from netqos.engine.usage.crowding import busiest
 from netqos.engine.usage.full_time import HOST, TEST_LOAD
 from netqos.engine.usage.host_ports import HEAVY_BPS
-from netqos.engine.usage.light import LIGHT_SHARE, busy_rate
 from netqos.engine.usage.record import REACHED, Cause, Use
 from netqos.model.composed import PodView
 from netqos.model.desired import NOTHING, DesiredState
@@ -165,8 +165,8 @@ def _sentence(view: AgentView, pod: PodView, direction: Direction, cause: Cause)
         case Cause.SHARED_LIMIT:
             own = ", and its own limit" if use.is_at_limit else ""
             return f"{start} {_shared_limit(view, pod, direction)}: raise sharedLimits in policy.namespaces{own}."
-        case Cause.LEVEL if use.part_bps:
-            return f"{start} {_part(view, pod, direction, use.part_bps)}."
+        case Cause.LEVEL if team_bps := part_bps(view, pod, direction):
+            return f"{start} {_part(view, pod, direction, team_bps)}."
         case Cause.LEVEL:
             return f"{start} its level {pod.level.name}{_level(view, pod, direction)}."
         case _:
@@ -185,7 +185,18 @@ def _shared_limit(view: AgentView, pod: PodView, direction: Direction) -> str:
     return f"the shared limit of {_rate(pod.shared_bps(direction) or 0)} for {pod.namespace}{others}"
 
 
-def _part(view: AgentView, pod: PodView, direction: Direction, part_bps: int) -> str:
+def part_bps(view: AgentView, pod: PodView, direction: Direction) -> int | None:
+    """Return the rate of the pod's team, if the pods of another team in its level have a higher weight."""
+    uses = {uid: use for uid, use in view.usage.latest.uses[direction].items() if use.level is pod.level}
+    pods = view.composition.desired.pods if view.composition else ()
+    team = {pod.uid, *(other.uid for other in pods if other.namespace == pod.namespace)} & uses.keys()
+    own_weight = max((uses[uid].weight for uid in team), default=math.inf)
+    if all(use.weight <= own_weight for use in uses.values()):
+        return None
+    return round(sum(uses[uid].rate_bps for uid in team))
+
+
+def _part(view: AgentView, pod: PodView, direction: Direction, team_bps: int) -> str:
     pods = view.composition.desired.pods if view.composition else ()
     others = (
         other for other in pods if other.level is pod.level and other.namespace != (pod.namespace or pod.uid)
@@ -194,7 +205,7 @@ def _part(view: AgentView, pod: PodView, direction: Direction, part_bps: int) ->
     named = " and ".join(f"{rival} uses {_rate(bps)}" for rival, bps in rivals.items())
     owner = "the host's" if pod.uid == DOWNLOADS_UID else "its namespace's"
     beside = f", while {named}" if named else ""
-    return f"{owner} part of {pod.level.name}, which is {_rate(part_bps)} now{beside}: {_more_for_team(pod)}"
+    return f"{owner} part of {pod.level.name}, which is {_rate(team_bps)} now{beside}: {_more_for_team(pod)}"
 
 
 def _more_for_team(pod: PodView) -> str:
@@ -225,7 +236,7 @@ def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
         decision.headroom_bps for unit, decision in view.loop.decisions.items() if unit.direction is direction
     )
     own_bps = view.usage.waits[pod.uid, direction][-1].use.rate_bps
-    # The host's traffic in L0 gets no ceiling, so no weight would help against it.
+    # The host's traffic in L0 belongs to no team.
     other_teams = {user.name for user in users if user.level is pod.level} - {team}
     has_other_team = bool(other_teams - {HOST} if pod.level is Level.L0 else other_teams)
     if rivals := [
@@ -266,10 +277,8 @@ def _level(view: AgentView, pod: PodView, direction: Direction) -> str:
 
 def _has_equal_share(pod: PodView, uses: Mapping[PodUid, Use]) -> bool:
     """Check that a pod gets about as much as a busy one of its level, in which it is not alone."""
-    rates_bps = {uid: use.rate_bps for uid, use in uses.items() if use.level is pod.level and use.rate_bps}
-    pods_bps = [bps for uid, bps in rates_bps.items() if uid != DOWNLOADS_UID]
-    share_bps = busy_rate(pods_bps, host_rates=[rates_bps.get(DOWNLOADS_UID, 0)])
-    return len(rates_bps) > 1 and rates_bps.get(pod.uid, 0) >= LIGHT_SHARE * share_bps
+    active = {uid for uid, use in uses.items() if use.level is pod.level and use.rate_bps}
+    return len(active) > 1 and pod.uid in active and not uses[pod.uid].is_light
 
 
 def _users(view: AgentView, desired: DesiredState, pod: PodView, direction: Direction) -> Iterator[_User]:

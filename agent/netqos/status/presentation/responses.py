@@ -10,7 +10,7 @@ from netqos.model.composed import PodView
 from netqos.model.desired import DesiredPod
 from netqos.model.health import Finding
 from netqos.model.host_ingress import DOWNLOADS_UID, is_shaped
-from netqos.model.inputs import SourceState
+from netqos.model.inputs import ShareBy, SourceState
 from netqos.model.levels import Direction, Level
 from netqos.status import evidence, host_ingress, schema
 from netqos.status.enforcement import Enforcement, Verdict
@@ -123,12 +123,18 @@ def _direction(enforcement: Enforcement, direction: Direction) -> schema.Directi
         explained for explained in view.loop.reasoned() if explained.decision.unit.direction is direction
     ]
     desired = composition.desired.directions[direction] if composition is not None else None
+    is_by_namespace = (
+        composition is not None
+        and composition.desired.shares_by_namespace
+        and any(view.backends[name].has_weights for name in verdict.by)
+    )
     return schema.DirectionWire(
         total_bps=desired.total_bps if desired is not None else None,
         total_source=composition.total_sources[direction] if composition is not None else "unknown",
         baseline_bps=composition.baseline_bps if composition is not None else None,
         room_bps=room_bps(view, direction),
         headroom_bps=sum(explained.decision.headroom_bps for explained in latest),
+        share_by=(ShareBy.NAMESPACE if is_by_namespace else ShareBy.POD).value,
         sustained_bps=view.sustained[direction].highest_bps,
         sustained_s=round(view.sustained[direction].seconds, 1),
         recently_full=full_link.recently_full(view, direction),

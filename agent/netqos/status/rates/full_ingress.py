@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
+from typing import Final
 
-from netqos.engine.control.bursts import PAUSE_S
 from netqos.engine.usage.full_time import FULL_FRACTION
 from netqos.model.levels import Level, PerLevel
 from netqos.model.traffic import Decision, Unit
+
+_RISE_S: Final = 0.1
+"""The long tick of a calm link dilutes the start of a burst. So a rise of the load is taken to last only this long."""
 
 
 class FullIngress:
@@ -22,8 +25,7 @@ class FullIngress:
         load = (sum(decision.rates_bps) + host_bps + decision.headroom_bps) / total_bps
         earlier_load = self._loads.get(decision.unit, load)
         self._loads[decision.unit] = load
-        # The long tick of a calm link dilutes the start of a burst. So assume that a rise came within `PAUSE_S`.
-        peak_load = load + max(0, load - earlier_load) * max(0, decision.elapsed_s / PAUSE_S - 1)
+        peak_load = load + max(0, load - earlier_load) * max(0, decision.elapsed_s / _RISE_S - 1)
         if peak_load >= FULL_FRACTION:
             for level, bps in zip(Level, decision.rates_bps, strict=True):
                 self._bytes[level] += round((bps + host_bps * (level is Level.L0)) * decision.elapsed_s / 8)

@@ -49,7 +49,8 @@ class DirectionWire:
     95% of it or more. `recently_full` starts afresh with the mode, and is null until a second with a total has passed.
     `protection` says whether the services were protected in that time. `host_rates_bps` is all of the host's own
     traffic in about the last second, in either mode; null if the pods' traffic cannot be told from it.
-    `delay` is what the probes measured.
+    `delay` is what the probes measured. `share_by` is `namespace` if a backend shares the full levels among the
+    namespaces, and else `pod`.
     """
 
     total_bps: int | None
@@ -67,6 +68,7 @@ class DirectionWire:
     headroom_bps: int = 0
     sustained_bps: int | None = None
     sustained_s: float = 0.0
+    share_by: str = "pod"
     recently_full: RecentlyFullWire | None = None
     protection: ProtectionWire | None = None
     host_rates_bps: dict[LevelName, int] | None = None

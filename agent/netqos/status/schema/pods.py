@@ -24,7 +24,7 @@ class LimitWire:
     `shared_throttled_share` the share of the last minute in which that held it back, or would have while observing.
     `held_by` is what holds the pod back now: limit, packet-rate, shared-limit, level, or empty for nothing.
     `held_shares` has each of these causes that did so in the last minute, with its share of that time.
-    `part_bps` is the part of the level that the pod's namespace has, if the pod is waiting for that now; else null.
+    `part_bps` is the rate of the pod's namespace, while the pod yields to the higher weights of another; else null.
     """
 
     bps: int | None

@@ -43,7 +43,7 @@ class Node:
 
     def _tick(self, arriving, has_backlog):
         last, size = self._sample, TOTAL * TICK_S / 8
-        delivered = (self.policy.total_bps - self.state.headroom.applied_bps) / TOTAL
+        delivered = (self.policy.total_bps - self.state.headroom.bps) / TOTAL
         shares = zip(last.level_bytes, (*self._others, delivered - sum(self._others)), strict=True)
         self._sample = replace(
             last,

@@ -25,7 +25,6 @@ def test_a_unit_on_the_only_uplink_has_the_nodes_bands() -> None:
         enter=0.9,
         enter_backlogged=0.8,
         max_headroom_bps=120_000_000,
-        keeps_headroom=True,
         leave=0.7,
         hold_s=2.0,
     )

@@ -1,17 +1,11 @@
 """`policy.shareBy` and the namespaces' weights, from the file to the desired state."""
 
-from dataclasses import replace
-
 import pytest
 
 from netqos.backend.coverage import extras_ignored
-from netqos.engine.pods.shared_limits import undivided_levels
 from netqos.errors import Rejected
-from netqos.model.desired import Team
-from netqos.model.levels import Level, PerDirection
 from netqos.settings.loader import parse_documents
-from netqos.testing import states
-from tests.unit.engine.given import M, composed, pod, workload
+from tests.unit.engine.given import composed, pod, workload
 
 
 def settings(keys):
@@ -37,12 +31,8 @@ def test_a_weight_that_has_no_effect_is_reported(keys, cause):
 
 def test_each_namespace_and_each_workload_is_a_team_with_its_weight():
     desired = composed([pod("ci/a"), pod("ci/b"), pod("web/c"), workload("ci")], settings=SHARED).desired
-    weights = {team: [member.weight for member in pods] for team, pods in desired.teams.items()}
-    assert weights == {
-        Team("ci", Level.L1): [3, 3],
-        Team("web", Level.L1): [1],
-        Team("workload:ci", Level.L1): [3],
-    }
+    weights = sorted((member.namespace, member.weight) for member in desired.pods)
+    assert weights == [("ci", 3), ("ci", 3), ("web", 1), ("workload:ci", 3)]
 
 
 @pytest.mark.parametrize("keys", ["enable: true", "enable: false, shareBy: namespace"])
@@ -50,7 +40,7 @@ def test_there_are_no_teams_by_default_or_without_levels(keys):
     desired = composed(
         [pod("ci/a")], settings=settings(f"{keys}, namespaces: [{{match: [ci], weight: 3}}]")
     ).desired
-    assert not desired.teams
+    assert not desired.shares_by_namespace
 
 
 @pytest.mark.parametrize(
@@ -68,13 +58,7 @@ def test_a_wrong_value_is_refused(keys, message):
         settings(keys)
 
 
-def test_parts_that_cannot_be_enforced_are_reported():
+def test_weights_that_cannot_be_enforced_are_reported():
     desired = composed([pod("ci/a")], settings=SHARED).desired
     (finding,) = extras_ignored(desired, "terway")
-    assert "not enforced: the namespaces' parts" in finding.message
-
-    uplinks = [states.uplink(f"up{index}", index=index) for index in (1, 2)]
-    pooled = tuple(replace(uplink, pool_bps=PerDirection(tx=None, rx=100 * M)) for uplink in uplinks)
-    (finding,) = undivided_levels(SHARED, replace(desired, uplinks=pooled))
-    assert "parts of egress; the uplinks have separate totals" in finding.message
-    assert not list(undivided_levels(SHARED, desired))
+    assert "not enforced: sharing by namespace" in finding.message

@@ -59,15 +59,13 @@ def test_a_job_whose_bursts_are_shorter_than_an_interval_is_a_bulk_receiver(
 
 
 @pytest.mark.parametrize("service_level", [L1, L2])
-def test_a_job_counts_as_a_receiver_for_a_minute_after_its_burst(service_level):
+def test_a_job_counts_as_a_bulk_receiver_for_five_seconds_after_its_burst(service_level):
     service = {"web": Use(service_level, 1)}
     state = step(Bystanders(), 0, service | {"job": Use(L2, 25, drops=5)}, is_contended=True)
-    for now_s in range(1, 60):
+    for now_s in range(1, 10):
         state = step(state, now_s, service, is_contended=False)
-        assert state.has_several_receivers
         assert ("job" in state.bulk) == (now_s < 5)
         assert state.active == {"web"} | state.bulk
-    assert not step(state, 60, service, is_contended=False).has_several_receivers
 
 
 def test_one_drop_makes_no_bulk_receiver_of_a_service_beside_downloads_at_their_limit():

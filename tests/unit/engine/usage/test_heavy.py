@@ -3,7 +3,8 @@
 import pytest
 
 from netqos.engine.usage.heavy import KEEP_S, REPEAT_S, HeavyReceivers, find, step
-from netqos.engine.usage.record import Cause, Use
+from netqos.engine.usage.record import Cause, Link, Use, with_shares
+from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Level, PerLevel
 
 L0, L1, L2 = Level
@@ -31,7 +32,9 @@ def several(use, count=10):
         pytest.param(WEB | {"job": Use(L1, 20)}, (0, 22, 0), id="bursts beside a busy service"),
         pytest.param({"web": Use(L1, 0.1), "job": Use(L1, 9)}, (0, 9, 0), id="bursts beside a light service"),
         pytest.param(WEB | {"job": Use(L1, 70)}, (0, 0, 0), id="a job on a slower line"),
-        pytest.param({"job": held(L1, 20), "job pull": held(L1, 80)}, (0, 100, 0), id="a job beside a pull"),
+        pytest.param(
+            {"job": held(L1, 20), DOWNLOADS_UID: held(L1, 80)}, (0, 100, 0), id="a job beside a pull"
+        ),
         pytest.param(several(held(L1, 3)) | {"job": held(L0, 70)}, (70, 30, 0), id="jobs at their guarantee"),
         pytest.param(WEB | {"dns": Use(L0, 10)}, (90, 10, 0), id="services beside the host's volume"),
         pytest.param({f"web {number}": Use(L1, 2) for number in range(30)}, (0, 5, 0), id="many services"),
@@ -39,8 +42,8 @@ def several(use, count=10):
     ],
 )
 def test_jobs_are_heavy_and_services_are_not(uses, full_bps):
-    jobs = {uid for uid in uses if uid.startswith("job")}
-    assert find(uses, full_bps=PerLevel(*full_bps), total_bps=100) == jobs
+    jobs = {uid for uid in uses if uid.startswith("job") or uid == DOWNLOADS_UID}
+    assert find(with_shares(uses, Link()), full_bps=PerLevel(*full_bps), total_bps=100) == jobs
 
 
 def test_a_receiver_is_confirmed_by_its_second_heavy_interval_and_stays_for_minutes():

@@ -6,8 +6,9 @@ import pytest
 
 from netqos.engine.usage import crowding, history
 from netqos.engine.usage.record import Cause, Interval, Link, PodCounters, uses
-from netqos.model.desired import NOTHING, Band, DesiredDirection, SharedLimit, Team
+from netqos.model.desired import NOTHING, Band, DesiredDirection, SharedLimit
 from netqos.model.levels import Direction, Level, PerDirection, PerLevel
+from netqos.model.weights import Sharer
 from netqos.settings.loader import parse_documents
 from netqos.status.enforcement import Enforcement
 from netqos.status.presentation.held import describe
@@ -105,34 +106,17 @@ def test_while_observing_only_a_limit_that_is_exceeded_counts():
 
 
 @pytest.mark.parametrize(
-    ("jobs", "service", "link", "shared"),
+    ("jobs", "service", "weights", "shared"),
     [
-        pytest.param({"a": [10] * 4}, ("a", 4), Link(), 44, id="under a shared limit"),
-        pytest.param({"a": [10] * 4}, ("a", 4), Link(parts={Team("a", L1): 8 * 44}), None, id="in a part"),
-        pytest.param(
-            {"a": [2] * 26, "b": [22] * 2},
-            ("b", 3),
-            Link(is_full=True, parts={Team("a", L1): 8 * 52}),
-            None,
-            id="beside a part with slower pods",
-        ),
-        pytest.param(
-            {"a": [9] * 11},
-            ("b", 1),
-            Link(is_full=True, parts={Team("a", L1): 8 * 100}),
-            None,
-            id="alone beside a part that is ending",
-        ),
-        pytest.param(
-            {"b": [49] * 2},
-            ("a", 1),
-            Link(is_full=True, parts={Team("a", L1): 8 * 50}),
-            None,
-            id="alone in a part whose jobs have stopped",
-        ),
+        pytest.param({"a": [10] * 4}, ("a", 4), {}, 44, id="under a shared limit"),
+        pytest.param({"a": [2] * 26, "b": [24] * 2}, ("c", 1), {"b": 12}, None, id="beside weighted pods"),
+        pytest.param({"a": [4] * 20}, ("b", 20), {"b": 20}, None, id="with a weight that it does not use"),
+        pytest.param({"b": [49] * 2}, ("a", 1), {"b": 10}, None, id="alone with a weight of 1"),
     ],
 )
-def test_a_service_beside_jobs_with_a_part_or_shared_limit_is_not_one_of_them(jobs, service, link, shared):
+def test_a_service_beside_jobs_with_a_weight_or_shared_limit_is_not_one_of_them(
+    jobs, service, weights, shared
+):
     """As a bulk receiver, it would get no headroom."""
     rows = [*((namespace, rate) for namespace, rates in jobs.items() for rate in rates), service]
     desired, _ = node([(L1, rate) for _namespace, rate in rows], shared=shared)
@@ -140,6 +124,9 @@ def test_a_service_beside_jobs_with_a_part_or_shared_limit_is_not_one_of_them(jo
     for pod, (namespace, rate) in zip(desired.pods, rows, strict=True):
         pods.append(replace(pod, name=f"{namespace}/{pod.uid}"))
         moved[pod.uid, TX] = PodCounters(rate)
+    link = Link(
+        is_full=not shared, weights={Sharer(pod.uid, L1): weights.get(pod.namespace, 1) for pod in pods}
+    )
     found = uses(replace(desired, pods=tuple(pods)), TX, moved, 1.0, link=link)
     assert [use.is_bulk for use in found.values()] == [True] * (len(rows) - 1) + [False]
 

@@ -3,10 +3,10 @@
 import pytest
 
 from netqos.engine.usage.record import Use
-from netqos.engine.windows.level_rates import Ingress, lease, level_rate
-from netqos.model.desired import Band, Team
+from netqos.engine.windows.level_rates import Ingress, group_rates, level_rate
+from netqos.model.desired import Band
 from netqos.model.levels import Level, PerLevel
-from netqos.model.windows import GROUP_KINDS, REST_OF_HOST_UID, Group
+from netqos.model.windows import REST_OF_HOST_UID, Group
 
 L0, L1, L2 = Level
 BANDS = PerLevel(
@@ -51,12 +51,23 @@ def test_traffic_that_has_just_ended_no_longer_counts():
     assert rate(Group.L2, heavy=[(L1, 70)], latest_bps=PerLevel(0, 15, 5)) == 85
 
 
-def test_a_team_with_a_part_is_a_group_at_that_rate_and_the_others_get_the_rest():
-    uses = {"a1": Use(L2, 20), "a2": Use(L2, 20), "b": Use(L2, 30)}
-    team_of = {uid: Team(uid[0], L2) for uid in uses}
-    ingress = Ingress(100, BANDS, uses, set(uses))
-    made = lease(
-        dict.fromkeys(uses, Group.L2), set(uses), ingress, team_of=team_of, parts={Team("a", L2): 45}
-    )
-    own = Group.L2 + GROUP_KINDS
-    assert made == ({"a1": own, "a2": own, "b": Group.L2}, {own: 45, Group.L2: 50})
+def test_a_rival_is_due_its_weighted_share():
+    uses = {"job": Use(L1, 5), "rival": Use(L1, 90, weight=1.5)}
+    assert level_rate(Group.L1, {"job"}, Ingress(100, BANDS, uses, set(uses))) == 40
+
+
+def test_the_link_rate_adds_the_other_groups_but_not_the_traffic_that_the_programs_miss():
+    uses = {"service": Use(L1, 10), "job": Use(L2, 50), REST_OF_HOST_UID: Use(L0, 40)}
+    ingress = Ingress(100, BANDS, uses, {"job", REST_OF_HOST_UID})
+    assert group_rates({Group.L2: {"job"}}, ingress) == {Group.L2: (50, 50, 21)}
+    both = group_rates({Group.L2: {"job"}, Group.HOST: {REST_OF_HOST_UID}}, ingress)
+    assert both == {Group.L2: (50, 90, 21), Group.HOST: (70, 90, 70)}
+
+
+@pytest.mark.parametrize(("l2_bps", "sure_bps"), [(20, 22), (25, 70)])
+def test_on_a_full_link_a_group_gets_the_rest_of_its_guarantee_and_what_a_lower_level_borrows(
+    l2_bps, sure_bps
+):
+    uses = {"service": Use(L1, 10), "job": Use(L1, 40), "batch": Use(L2, l2_bps)}
+    rates = group_rates({Group.L1: {"job"}}, Ingress(100, BANDS, uses, {"job", "batch"}))
+    assert rates[Group.L1].sure_bps == sure_bps

@@ -1,11 +1,13 @@
-"""The teams' virtual queues."""
+"""The teams' virtual queues, and the slots' weights."""
 
 from dataclasses import replace
 
-from netqos.model.desired import Team
-from netqos.model.levels import Level, PerDirection
+from netqos.model.desired import SharedLimit, Team
+from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.rules import Rule
+from netqos.model.weights import Sharer
 from netqos.testing import states
+from netqos.testing.states import M
 from netqos_ebpf.plan.objects import Layout, Observed
 from netqos_ebpf.plan.slots import add_slots
 from tests.unit.netqos_ebpf.plan.planning import NODE
@@ -14,7 +16,8 @@ TO_L2 = PerDirection(tx=(Rule(matches=(), level=Level.L2),), rx=())
 
 
 def member(name, level, **more):
-    return replace(states.pod(name.replace("/", "-"), level), name=name, weight=1, **more)
+    limit = SharedLimit(namespace=name.partition("/")[0], level=level, bps=PerDirection(tx=10 * M, rx=None))
+    return replace(states.pod(name.replace("/", "-"), level), name=name, shared_limit=limit, **more)
 
 
 def planned(pods, earlier=None):
@@ -23,23 +26,19 @@ def planned(pods, earlier=None):
     return layout
 
 
-def test_a_rule_joins_its_namespaces_queue_in_its_own_level_and_numbers_stay():
-    service, job = member("a/service", Level.L1, rules=TO_L2), member("a/job", Level.L2)
-    first = planned([service, job])
-    slots = {slot.owner: slot for slot in first.specs.values() if hasattr(slot, "owner")}
-    rule = slots[f"{service.uid}/tx/0"]
-    assert (rule.level.tx, rule.may_have_part) == (Level.L2, True)
-    assert rule.shared_queue == slots[job.uid].shared_queue != slots[service.uid].shared_queue
+def test_a_rule_in_another_level_is_outside_the_shared_limit_and_numbers_stay():
+    service = member("a/service", Level.L1, rules=TO_L2)
+    first = planned([service])
+    queues = {slot.owner: slot.shared_queue for slot in first.specs.values() if hasattr(slot, "owner")}
+    assert queues == {service.uid: 1, f"{service.uid}/tx/0": 0}
 
     second = planned([member("b/new", Level.L2), service], first)
-    assert second.team_queues.pop(Team("b", Level.L2)) not in first.team_queues.values()
-    assert second.team_queues == first.team_queues
+    assert second.team_queues == {Team("a", Level.L1): 1, Team("b", Level.L2): 2}
 
 
-def test_a_rule_that_0_9_0_left_in_its_pods_queue_gets_that_of_its_own_level():
+def test_a_weight_applies_to_the_slot_of_its_level_and_direction():
     service = member("a/service", Level.L1, rules=TO_L2)
-    earlier = planned([service])
-    for key, slot in earlier.specs.items():
-        if getattr(slot, "shared_queue", 0):
-            earlier.specs[key] = replace(slot, shared_queue=1)
-    assert sorted(planned([service], earlier).team_queues.values()) == [1, 2]
+    layout = planned([service])
+    (pod_slot,), (rule_slot,) = layout.pods, layout.rule_slots
+    weights = PerDirection(tx={Sharer(service.uid, Level.L2): 3}, rx={Sharer(service.uid, Level.L1): 2})
+    assert layout.slot_weights(weights) == {(rule_slot, Direction.TX): 3, (pod_slot, Direction.RX): 2}

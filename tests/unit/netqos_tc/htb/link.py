@@ -36,7 +36,7 @@ class Link:
         return self.grant()
 
     def grant(self):
-        """Return the own rates for the latest traffic, as a change of the teams' parts does between two seconds."""
+        """Return the own rates for the latest traffic, as a change of the weights does between two seconds."""
         self.granted = own_rates.grant(self.tree, self._history, self.granted)
         return {leaf - FIRST: 8 * spec.rate for leaf, spec in self.granted.items()}
 

@@ -1,7 +1,5 @@
 """A monitor that fails is reset, reported and tried again."""
 
-import asyncio
-
 import pytest
 
 from netqos.model.health import warning
@@ -81,11 +79,3 @@ async def test_an_error_of_the_kernel_is_a_failure_only_if_it_lasts(
     with pytest.raises(EOFError):
         await monitors._run("new", monitor, sources(clock, None))
     assert seen == [*[["result"]] * 7, last_codes]
-
-
-async def test_a_wake_up_ends_one_pause():
-    monitor = FailsOnce()
-    monitor.wake_up()
-    await asyncio.wait_for(monitor.pause(3600), 30)
-    with pytest.raises(TimeoutError):
-        await asyncio.wait_for(monitor.pause(3600), 0.01)
