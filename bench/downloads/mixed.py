@@ -69,6 +69,10 @@ def measure(downloads: Sequence[Download], shaper: str, *, seeds: int) -> list[R
                 _REQUESTS, [rig.pod("service")], rig.wire, seed=seeds, seconds=_ALONE_S
             ) as service:
                 service.result()
+            if any(download.level is Level.L1 for download in downloads):
+                _run(
+                    rig, downloads, seeds
+                )  # makes the pod heavy, because in virtual time no connection can be adopted
             return [_run(rig, downloads, seed) for seed in range(seeds)]
 
 

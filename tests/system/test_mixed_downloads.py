@@ -30,7 +30,7 @@ GUARANTEE_PERCENT = 0.98 * 30
 
 
 @pytest.mark.parametrize("shaper", BACKENDS)
-@pytest.mark.parametrize("pod", [POD_IN_L1, POD_IN_L2.distant()], ids=str)
+@pytest.mark.parametrize("pod", [POD_IN_L1, POD_IN_L1.distant(), POD_IN_L2.distant()], ids=str)
 def test_a_service_stays_fast_beside_a_volume_and_a_pod_which_both_keep_their_guarantee(pod, shaper):
     (run,) = mixed.measure([VOLUME, pod], shaper, seeds=1)
     print(run)

@@ -19,7 +19,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from netqos.engine.usage.light import LIGHT_SHARE, busy_rate
-from netqos.engine.usage.record import Cause, Use
+from netqos.engine.usage.record import Use, full_levels
+from netqos.model.desired import Band
 from netqos.model.ids import PodUid
 from netqos.model.levels import Level, PerLevel
 
@@ -60,7 +61,9 @@ def step(state: HeavyReceivers, now_s: float, heavy: Set[PodUid]) -> HeavyReceiv
     )
 
 
-def find(uses: Mapping[PodUid, Use], *, full_bps: PerLevel[float], total_bps: int) -> set[PodUid]:
+def find(
+    uses: Mapping[PodUid, Use], *, full_bps: PerLevel[float], total_bps: int, bands: PerLevel[Band] | None
+) -> set[PodUid]:
     """Return the heavy receivers of an interval.
 
     `full_bps` is the part of each level's rate that arrived while the link was full. L0's includes the host's unshaped
@@ -68,14 +71,14 @@ def find(uses: Mapping[PodUid, Use], *, full_bps: PerLevel[float], total_bps: in
     """
     heavy = {uid for uid, use in uses.items() if use.rate_bps >= HEAVY_SHARE * total_bps}
     least_level_bps = LIGHT_SHARE * busy_rate(full_bps, host_rates=())
-    for level in (level for level in Level if full_bps[level]):
+    filling = {level for level in Level if full_bps[level] >= least_level_bps}
+    # The host can fill the link although the pods' own room is not used up, so that no pod has a cause.
+    filling |= full_levels(full_bps, bands, is_link_full=True) if bands else set()
+    for level in (level for level in filling if full_bps[level]):
         members = {uid: use for uid, use in uses.items() if use.level is level and use.rate_bps}
         level_bps = sum(use.rate_bps for use in members.values())
         # If the level's pods have much less than arrived, other traffic has filled the link.
         if min(level_bps, full_bps[level]) < MOSTLY * max(level_bps, full_bps[level]):
             continue
-        for uid, use in members.items():
-            is_held = use.is_bulk and use.cause is Cause.LEVEL
-            if not use.is_light and (is_held or full_bps[level] >= least_level_bps):
-                heavy.add(uid)
+        heavy |= {uid for uid, use in members.items() if not use.is_light}
     return heavy

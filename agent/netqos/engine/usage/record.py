@@ -210,17 +210,23 @@ def _in_full_levels(pod_uses: Mapping[PodUid, Use], bands: PerLevel[Band], link:
         for level in Level
     }
 
+    full = full_levels(PerLevel(*rates_bps.values()), bands, is_link_full=link.is_full)
+    return {uid for uid, use in pod_uses.items() if use.level in full and is_busy(use, use.share_bps)}
+
+
+def full_levels(rates_bps: PerLevel[float], bands: PerLevel[Band], *, is_link_full: bool) -> set[Level]:
+    """Return the levels that have all that they can get."""
+
     def is_full(level: Level) -> bool:
         # A lower level borrows only what this one leaves. If it does, only this level's ceiling can be in the way.
         lower = (other for other in Level if other.value > level.value)
         is_lending = any(rates_bps[other] > EXCEEDED * bands[other].guarantee_bps for other in lower)
         band = bands[level]
         return rates_bps[level] >= REACHED * (
-            band.guarantee_bps if link.is_full and not is_lending else band.ceiling_bps
+            band.guarantee_bps if is_link_full and not is_lending else band.ceiling_bps
         )
 
-    full_levels = set(filter(is_full, Level))
-    return {uid for uid, use in pod_uses.items() if use.level in full_levels and is_busy(use, use.share_bps)}
+    return set(filter(is_full, Level))
 
 
 def is_busy(use: Use, share_bps: float) -> bool:

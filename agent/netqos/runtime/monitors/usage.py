@@ -170,7 +170,9 @@ class UsageMonitor(Monitor):
         if total_bps and not self._is_observing:
             full_bps = self.new_full_bytes().map(lambda count: 8 * count / interval.seconds)
             self.heavy = heavy.step(
-                self.heavy, now.at_s, heavy.find(rx, full_bps=full_bps, total_bps=total_bps)
+                self.heavy,
+                now.at_s,
+                heavy.find(rx, full_bps=full_bps, total_bps=total_bps, bands=desired.directions.rx.levels),
             )
         self.peaks.add(interval, has_exact_end=now.took_s <= _MAX_READ_S)
         for direction, crowd in self._crowds.items():

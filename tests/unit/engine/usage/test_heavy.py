@@ -4,10 +4,12 @@ import pytest
 
 from netqos.engine.usage.heavy import KEEP_S, REPEAT_S, HeavyReceivers, find, step
 from netqos.engine.usage.record import Cause, Link, Use, with_shares
+from netqos.model.desired import Band
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.levels import Level, PerLevel
 
 L0, L1, L2 = Level
+BANDS = PerLevel(40, 30, 30).map(lambda bps: Band(guarantee_bps=bps, ceiling_bps=100))
 WEB = {"web": Use(L1, 10, drops=3)}
 
 
@@ -37,13 +39,15 @@ def several(use, count=10):
         ),
         pytest.param(several(held(L1, 3)) | {"job": held(L0, 70)}, (70, 30, 0), id="jobs at their guarantee"),
         pytest.param(WEB | {"dns": Use(L0, 10)}, (90, 10, 0), id="services beside the host's volume"),
+        pytest.param({"job": Use(L1, 33)}, (63, 33, 0), id="a job beside the host's volume"),
+        pytest.param({"web": Use(L1, 35), "job": held(L2, 65)}, (0, 35, 65), id="a busy service that lends"),
         pytest.param({f"web {number}": Use(L1, 2) for number in range(30)}, (0, 5, 0), id="many services"),
         pytest.param({"web": Use(L1, 0.1)}, (0, 20, 0), id="the late tick of a burst"),
     ],
 )
 def test_jobs_are_heavy_and_services_are_not(uses, full_bps):
     jobs = {uid for uid in uses if uid.startswith("job") or uid == DOWNLOADS_UID}
-    assert find(with_shares(uses, Link()), full_bps=PerLevel(*full_bps), total_bps=100) == jobs
+    assert find(with_shares(uses, Link()), full_bps=PerLevel(*full_bps), total_bps=100, bands=BANDS) == jobs
 
 
 def test_a_receiver_is_confirmed_by_its_second_heavy_interval_and_stays_for_minutes():
