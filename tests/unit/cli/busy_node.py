@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from netqos.engine.usage import history
-from netqos.engine.usage.record import Cause, Interval, Use
+from netqos.engine.usage.record import Cause, Interval, Link, Use, with_shares
 from netqos.model.levels import PerDirection
 from netqos.settings.loader import parse_documents
 from tests.unit.engine.given import M, composed, pod
@@ -26,6 +26,7 @@ def node_with(web, *, namespaces="[]", job_label="BE", overrides=(), web_bps=490
         )
         for view in composition.pods
     }
+    uses = with_shares(uses, Link())
     interval = Interval(end_s=1, uses=PerDirection(tx=uses, rx=uses))
     usage = history.step(history.History(), interval, uses.keys())
     return sample.view(composition=composition, usage=usage, overrides=tuple(overrides))
