@@ -491,7 +491,7 @@ def test_a_closed_window_and_its_reopening_pass(programs):
 def test_a_duplicate_ack_keeps_its_window_although_the_bound_has_grown(programs):
     connection = Connection(programs).connect()
     field = settled_field(connection)
-    programs.lower(total_bps=1000 * M, rates=alone(Group.L2, 0))
+    programs.lower(total_bps=1000 * M, rates=alone(Group.L2, 1000 * M))
     assert connection.send() == field
     connection.receive()
     assert connection.send() > field

@@ -6,8 +6,9 @@ confirms itself. One that is too high only lets the backend's queue grow. So eve
 For example, the total is 1000 and L2's guarantee is 200. A pod in L0 receives 50, a service in L1 100, and a job in L2
 all that is left. When a job in L1 starts, the level rate of its group is 1000 - 50 - 100 - 200 = 650.
 
-The rates are up to a second old, so the level rates can add up to more than the link carries. A group therefore also
-gets a *link rate*: its windows stop growing while all groups together receive that much. Here it is 650 + 200 = 850.
+The rates are up to a second old, so the level rates can add up to more than the link carries. That does no harm while
+the backend shapes all heavy traffic, because it keeps the link from filling. It does not shape the host's downloads.
+Beside those, a group also gets a *link rate*: its windows stop growing while all groups together receive that much.
 
 On a full link, a group's windows still grow up to its *sure rate*, or the windows would decide the levels' shares.
 That rate is the group's part of its level's guarantee, or its whole level rate while a lower level borrows.
@@ -40,6 +41,9 @@ class Ingress(NamedTuple):
 
 def group_rates(members: Mapping[Group, Set[PodUid]], ingress: Ingress) -> dict[Group, GroupRates]:
     """Return the rates of the groups that get a lease. `members` has the receivers whose traffic the programs see."""
+    level_rates = {group: level_rate(group, own, ingress) for group, own in members.items()}
+    if REST_OF_HOST_UID not in ingress.heavy:
+        return {group: GroupRates(bps, bps, bps) for group, bps in level_rates.items()}
     by_level = {level: {uid for uid, use in ingress.uses.items() if use.level is level} for level in Level}
 
     def present_bps(uids: Set[PodUid]) -> int:
@@ -52,7 +56,7 @@ def group_rates(members: Mapping[Group, Set[PodUid]], ingress: Ingress) -> dict[
     ]
     rates = {}
     for group, own in members.items():
-        level_bps = level_rate(group, own, ingress)
+        level_bps = level_rates[group]
         link_bps = min(level_bps + present_bps(counted - own), room_bps)
         sure_bps = _with_margin(ingress.bands[group.level]) - present_bps(by_level[group.level] - own)
         if any(level.value > group.level.value for level in borrowing):

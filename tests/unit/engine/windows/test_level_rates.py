@@ -64,10 +64,21 @@ def test_the_link_rate_adds_the_other_groups_but_not_the_traffic_that_the_progra
     assert both == {Group.L2: (50, 90, 21), Group.HOST: (70, 90, 70)}
 
 
-@pytest.mark.parametrize(("l2_bps", "sure_bps"), [(20, 22), (25, 70)])
+@pytest.mark.parametrize(("l2_bps", "sure_bps"), [(20, 22), (25, 50)])
 def test_on_a_full_link_a_group_gets_the_rest_of_its_guarantee_and_what_a_lower_level_borrows(
     l2_bps, sure_bps
 ):
-    uses = {"service": Use(L1, 10), "job": Use(L1, 40), "batch": Use(L2, l2_bps)}
-    rates = group_rates({Group.L1: {"job"}}, Ingress(100, BANDS, uses, {"job", "batch"}))
-    assert rates[Group.L1].sure_bps == sure_bps
+    uses = {
+        "service": Use(L1, 10),
+        "job": Use(L1, 40),
+        "batch": Use(L2, l2_bps),
+        REST_OF_HOST_UID: Use(L0, 20),
+    }
+    ingress = Ingress(100, BANDS, uses, {"job", "batch", REST_OF_HOST_UID})
+    assert group_rates({Group.L1: {"job"}}, ingress)[Group.L1].sure_bps == sure_bps
+
+
+def test_without_a_download_of_the_host_only_the_level_rate_holds_a_group():
+    uses = {"job": Use(L1, 70), "batch": Use(L2, 20), REST_OF_HOST_UID: Use(L0, 0)}
+    rates = group_rates({Group.L1: {"job"}, Group.L2: {"batch"}}, Ingress(100, BANDS, uses, {"job", "batch"}))
+    assert rates == {Group.L1: (80, 80, 80), Group.L2: (30, 30, 30)}
