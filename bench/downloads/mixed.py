@@ -70,9 +70,8 @@ def measure(downloads: Sequence[Download], shaper: str, *, seeds: int) -> list[R
             ) as service:
                 service.result()
             if any(download.level is Level.L1 for download in downloads):
-                _run(
-                    rig, downloads, seeds
-                )  # makes the pod heavy, because in virtual time no connection can be adopted
+                # A first run makes the pod heavy, because in virtual time no connection can be adopted.
+                _run(rig, downloads, seeds)
             return [_run(rig, downloads, seed) for seed in range(seeds)]
 
 

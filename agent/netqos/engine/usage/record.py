@@ -203,14 +203,12 @@ def _in_full_levels(pod_uses: Mapping[PodUid, Use], bands: PerLevel[Band], link:
     """Return the busy pods of the levels that would take more."""
     if link.observed_bps is not None:
         return set()
-    rates_bps = {
-        level: max(
-            sum(use.rate_bps for use in pod_uses.values() if use.level is level), link.level_bps[level]
-        )
-        for level in Level
-    }
 
-    full = full_levels(PerLevel(*rates_bps.values()), bands, is_link_full=link.is_full)
+    def level_bps(level: Level) -> float:
+        pods_bps = sum(use.rate_bps for use in pod_uses.values() if use.level is level)
+        return max(pods_bps, link.level_bps[level])
+
+    full = full_levels(PerLevel(*map(level_bps, Level)), bands, is_link_full=link.is_full)
     return {uid for uid, use in pod_uses.items() if use.level in full and is_busy(use, use.share_bps)}
 
 
