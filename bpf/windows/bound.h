@@ -132,14 +132,14 @@ static __always_inline __s64 divide(__s64 dividend, __u64 divisor)
 }
 
 /* Apply the formulas to the cycle that has just ended. */
-static __always_inline void adjust_extra_time(const struct download *download, __u32 now)
+static __always_inline void adjust_extra_time(const struct download *download, const struct segment *segment)
 {
 	struct connection *connection = download->connection;
-	__u64 elapsed = max(ahead(now, connection->cycle.began), 1);
+	__u64 elapsed = max(ahead(segment->now, connection->cycle.began), 1);
 	struct outcome outcome = judge_cycle(download, elapsed);
 	__s64 excess = connection->extra_time > 0 ? outcome.lost - tolerated_time(elapsed) : outcome.lost;
 	__s64 step = divide(flight_time(download) * excess, doubling_time(connection, excess, elapsed));
-	__s64 least = least_extra_time(download, outcome.costly_pause, now);
+	__s64 least = least_extra_time(download, segment, outcome.costly_pause);
 
 	connection->extra_time = min(max(connection->extra_time + step, least), SECOND);
 	if (outcome.is_held && outcome.lost <= tolerated_time(elapsed))
@@ -172,7 +172,7 @@ __noinline int next_cycle(void)
 		return 0;
 	note_link_bytes(connection);
 	if (connection->cycle.began && segment->now < download.settings->expires) {
-		adjust_extra_time(&download, segment->now);
+		adjust_extra_time(&download, segment);
 		connection->is_needy = needs_window(&download);
 	}
 	connection->cycle = (struct cycle){

@@ -14,6 +14,7 @@
 #pragma once
 
 #include "handshake.h"
+#include "ports.h"
 
 #define UPLINKS 256
 #define HOST_STARTS 16384
@@ -27,9 +28,6 @@
 
 /* The receiver of the connections that are left alone. It is no ifindex either. */
 #define NO_RECEIVER 0
-
-/* What a connection's ports say about it. `PortKind` in agent/netqos/model/host_receivers.py explains each. */
-enum port_kind { OTHER_PORT, PULL, CONTROL };
 
 /* The cgroup 0 stands for all cgroups without an entry. */
 struct owner_key {
@@ -224,22 +222,6 @@ static __always_inline void meter(const struct segment *segment, struct host_sta
 	start->thin_until = max(start->thin_until, segment->now) + segment->payload_bytes * SECOND / THIN_BYTES_PER_SECOND;
 	if (start->thin_until > segment->now + THIN_BURST)
 		start->has_been_fast = true;
-}
-
-/* etcd's ports for clients and peers, the API server's and the kubelet's. */
-static __always_inline bool is_control_port(__be16 port)
-{
-	return port == bpf_htons(2379) || port == bpf_htons(2380) || port == bpf_htons(6443) || port == bpf_htons(10250);
-}
-
-static __always_inline enum port_kind port_kind_of(const struct connection_key *key)
-{
-	if (is_control_port(key->pod_port) || is_control_port(key->peer_port) || key->pod_port == bpf_htons(22))
-		return CONTROL;
-	/* netqos.model.host_ingress has the same ports. */
-	if (key->peer_port == bpf_htons(80) || key->peer_port == bpf_htons(443) || key->peer_port == bpf_htons(5000))
-		return PULL;
-	return OTHER_PORT;
 }
 
 /* Return the receiver that the agent has named for the deepest known cgroup around an outgoing packet's socket. */

@@ -50,7 +50,7 @@ static __always_inline __s64 max(__s64 first, __s64 second)
 /* Written by the agent for each pod. */
 struct membership {
 	__u32 group, weight;
-	bool covers_pauses; /* pauses.h */
+	bool covers_pauses, has_pulls; /* pauses.h */
 };
 
 /* Written by the agent for each group. Rates are bytes a millisecond. */

@@ -13,7 +13,7 @@ ANY_CGROUP: Final = 0
 
 
 class PortKind(enum.IntEnum):
-    """What a connection's ports say about it: `enum port_kind` of bpf/windows/host.h."""
+    """What a connection's ports say about it: `enum port_kind` of bpf/windows/ports.h."""
 
     OTHER = 0
     PULL = 1

@@ -156,11 +156,13 @@ def test_with_turns_of_one_frame_a_long_wait_for_few_bytes_shrinks_a_window(
     assert (receive_slowly(connection, cycles=8, wait_ms=wait_ms) < raised_bytes / 2) == shrinks
 
 
-def read_with_pauses(programs, *, pause_s, gaps_s, is_link_idle=True, covers_pauses=True):
+def read_with_pauses(
+    programs, *, pause_s, gaps_s, is_link_idle=True, covers_pauses=True, has_pulls=False, port=443
+):
     """Return the last window of a download at 100M whose reader pauses before each gap. The formula gives 25 kB."""
-    programs.set_groups({LOOPBACK: Membership(Group.L1, covers_pauses=covers_pauses)})
+    programs.set_groups({LOOPBACK: Membership(Group.L1, covers_pauses=covers_pauses, has_pulls=has_pulls)})
     programs.lower(total_bps=100 * M, rates=alone(Group.L1, 100 * M))
-    connection = Connection(programs).connect()
+    connection = Connection(programs, peer_port=port).connect()
     other = Connection(programs, port=1).connect()
     for gap_s in gaps_s:
         pause(pause_s)
@@ -175,10 +177,18 @@ def read_with_pauses(programs, *, pause_s, gaps_s, is_link_idle=True, covers_pau
 
 
 @pytest.mark.kernel("virtual-time")
-@pytest.mark.parametrize("covers_pauses", [True, False])
-def test_a_window_lasts_through_frequent_pauses_only_if_the_agent_allows_it(programs, covers_pauses):
-    window_bytes = read_with_pauses(programs, pause_s=0.03, gaps_s=[0.1] * 5, covers_pauses=covers_pauses)
-    assert (window_bytes > 300_000) == covers_pauses
+@pytest.mark.parametrize(
+    ("reader", "is_covered"),
+    [
+        pytest.param({}, True, id="a pod in L1"),
+        pytest.param({"covers_pauses": False}, False, id="a pod in L2"),
+        pytest.param({"has_pulls": True}, False, id="the host's pull"),
+        pytest.param({"has_pulls": True, "port": 2049}, True, id="the host's volume"),
+    ],
+)
+def test_a_window_lasts_through_frequent_pauses_except_for_l2_and_pulls(programs, reader, is_covered):
+    window_bytes = read_with_pauses(programs, pause_s=0.03, gaps_s=[0.1] * 5, **reader)
+    assert (window_bytes > 300_000) == is_covered
 
 
 @pytest.mark.kernel("virtual-time")

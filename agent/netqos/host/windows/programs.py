@@ -42,7 +42,7 @@ _MAX_QUEUE_S: Final = 0.002
 """The windows allow for a queue of about one and a half GSO packets, within these times."""
 
 _SETTINGS: Final = struct.Struct("=QIIIII?")
-_MEMBERSHIP: Final = struct.Struct("=II?")
+_MEMBERSHIP: Final = struct.Struct("=II??")
 _CONNECTION: Final = struct.Struct("=4xIQ")
 _ESTABLISHED: Final = 3  # enum stage
 _POD: Final = struct.Struct(f"=8xQ{len(COUNTED)}Q")
@@ -61,11 +61,15 @@ class PodState(NamedTuple):
 
 
 class Membership(NamedTuple):
-    """A receiver's group, its weight (`netqos.model.weights`), and whether its windows last through long pauses."""
+    """A receiver's group, its weight (`netqos.model.weights`), and whether its windows last through long pauses.
+
+    If the receiver `has_pulls`, its connections to `netqos.model.host_ingress.PULL_PORTS` never get such windows.
+    """
 
     group: Group
     weight: float = 1
     covers_pauses: bool = False
+    has_pulls: bool = False
 
 
 class InnerHook(NamedTuple):
@@ -223,9 +227,9 @@ class WindowPrograms(PodPrograms):
                 connections.delete(key)
 
     def _write_membership(self, index: int) -> None:
-        group, weight, covers_pauses = self._memberships[index]
+        group, weight, covers_pauses, has_pulls = self._memberships[index]
         self._map("nq_groups").set(
-            U32.pack(index), _MEMBERSHIP.pack(group, fixed_point(weight), covers_pauses)
+            U32.pack(index), _MEMBERSHIP.pack(group, fixed_point(weight), covers_pauses, has_pulls)
         )
 
     def _write_quota(self, index: int) -> None:

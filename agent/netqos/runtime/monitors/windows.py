@@ -114,11 +114,11 @@ class WindowMonitor(Monitor):
         active = self._traffic.active(desired, now_s)
         group_of = groups(receivers, active, heavy=ingress.heavy)
         # The lease comes first, because attaching can take long, or fail.
-        self._lease(sources, desired, group_of, ingress)
+        self._lease(sources, group_of, ingress)
         keys = self._keys
         await self._follow(sources, desired, receivers, group_of)
         if self._keys != keys:
-            self._lease(sources, desired, group_of, ingress)
+            self._lease(sources, group_of, ingress)
         is_active = is_lowering(group_of, active, heavy=ingress.heavy)
         report = self._report(receivers, is_active=is_active, now_s=sources.clock.monotonic())
         self.report = replace(report, only_l2=only_l2, receivers=frozenset(measured))
@@ -212,9 +212,7 @@ class WindowMonitor(Monitor):
             self._usage.covered_by_windows = self._coverage.covered
         return 8 * host_bytes / seconds
 
-    def _lease(
-        self, sources: Sources, desired: DesiredState, group_of: Mapping[PodUid, Group], ingress: Ingress
-    ) -> None:
+    def _lease(self, sources: Sources, group_of: Mapping[PodUid, Group], ingress: Ingress) -> None:
         """Put the receivers into their groups, and give a lease to each group that has any."""
         followed = group_of.keys() & self._keys.values()
         members = {
@@ -230,9 +228,9 @@ class WindowMonitor(Monitor):
         self._programs.lower(
             total_bps=ingress.total_bps, rates=group_rates(members, ingress), split_groups=split_groups
         )
-        self._set_groups(desired, group_of)
+        self._set_groups(group_of)
 
-    def _set_groups(self, desired: DesiredState, group_of: Mapping[PodUid, Group]) -> None:
+    def _set_groups(self, group_of: Mapping[PodUid, Group]) -> None:
         """Give every key its receiver's group and weight, also the keys that are about to be added."""
         memberships = {}
         for key, uid in self._devices.items():
@@ -240,7 +238,8 @@ class WindowMonitor(Monitor):
             memberships[key] = Membership(
                 group,
                 weight=self._usage.weights.rx.get(Sharer(uid, group.level), 1),
-                covers_pauses=group is not Group.L2 and not (uid == DOWNLOADS_UID and desired.has_only_pulls),
+                covers_pauses=group is not Group.L2,
+                has_pulls=uid in {DOWNLOADS_UID, REST_OF_HOST_UID},
             )
         self._programs.set_groups(memberships)
 
@@ -282,7 +281,7 @@ class WindowMonitor(Monitor):
             return
         self._devices = {index: uid for uid in addresses for index in reading.devices.get(uid, ())}
         self._devices |= programs.set_host(owners, link_headers(reading))
-        self._set_groups(desired, group_of)
+        self._set_groups(group_of)
         await programs.set_inner_hooks(
             {
                 index: InnerHook(inner_devices[index], addresses[uid])
