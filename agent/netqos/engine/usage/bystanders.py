@@ -5,11 +5,10 @@ Ingress headroom costs the former and helps only the latter.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from netqos.engine.usage.light import LIGHT_SHARE, busy_rate
 from netqos.engine.usage.record import Cause, Use
 from netqos.model.host_ingress import DOWNLOADS_UID
 from netqos.model.ids import PodUid
@@ -58,8 +57,10 @@ class Bystanders:
         return self.bulk | {uid for uid, last in self.light.items() if self.at_s - last.at_s < last.active_s}
 
 
-def step(state: Bystanders, now_s: float, uses: Mapping[PodUid, Use], *, is_contended: bool) -> Bystanders:
-    """Add an interval. Bulk receivers exist only in contention.
+def step(
+    state: Bystanders, now_s: float, uses: Mapping[PodUid, Use], *, heavy: Set[PodUid], is_contended: bool
+) -> Bystanders:
+    """Add an interval. Bulk receivers exist only in contention. `heavy` has the interval's heavy receivers.
 
     A pod counts as a bystander only from the next interval, because the start of a download looks light too.
     """
@@ -67,7 +68,10 @@ def step(state: Bystanders, now_s: float, uses: Mapping[PodUid, Use], *, is_cont
     bulk = {uid for uid, use in receivers.items() if use.is_bulk} if is_contended else set()
     busy = {uid for uid in bulk if receivers[uid].cause is Cause.LEVEL}
     if is_contended and not busy:
-        busy = _bursting(receivers)
+        # A pod that fills the link for only a part of the interval has no cause, although its senders were slowed.
+        busy = {
+            uid for uid, use in receivers.items() if uid in heavy and use.cause is None and use.was_slowed
+        }
         bulk |= busy
     bulk_at_s = {uid: at_s for uid, at_s in state.bulk_at_s.items() if now_s - at_s < BULK_TAIL_S}
     bulk_at_s |= dict.fromkeys(bulk, now_s)
@@ -91,16 +95,3 @@ def step(state: Bystanders, now_s: float, uses: Mapping[PodUid, Use], *, is_cont
         is_present=is_present,
         has_candidate=len(light) > len(known),
     )
-
-
-def _bursting(receivers: Mapping[PodUid, Use]) -> set[PodUid]:
-    """Return the pods that have filled the link for only a part of the interval, so that their level shows no cause.
-
-    Such a pod is not light, and its senders were slowed although no limit holds it.
-    """
-    least_bps = LIGHT_SHARE * busy_rate([use.rate_bps for use in receivers.values()], host_rates=())
-    return {
-        uid
-        for uid, use in receivers.items()
-        if use.cause is None and use.was_slowed and use.rate_bps >= least_bps
-    }

@@ -42,7 +42,11 @@ class HeadroomMonitor(Monitor):
         interval = self._usage.history.latest
         if contexts and interval.end_s > before.at_s:
             self.bystanders = bystanders.step(
-                before, interval.end_s, interval.uses.rx, is_contended=is_contended
+                before,
+                interval.end_s,
+                interval.uses.rx,
+                heavy=self._usage.heavy.within(0),
+                is_contended=is_contended,
             )
         bulk = self.bystanders.bulk
         is_present = self.bystanders.is_present

@@ -14,7 +14,7 @@ def presence(*intervals, light_level=L1, bulk_level=L2):
         receivers = dict.fromkeys(light, Use(light_level, 1)) | dict.fromkeys(
             bulk, Use(bulk_level, 99, cause=Cause.LEVEL, is_bulk=True)
         )
-        state = step(state, now_s, receivers, is_contended=True)
+        state = step(state, now_s, receivers, heavy=set(bulk), is_contended=True)
         seen.append(state.is_present)
     return seen
 
@@ -54,16 +54,16 @@ def test_a_job_whose_bursts_are_shorter_than_an_interval_is_a_bulk_receiver(
         receivers["web"] = Use(service_level, 1, drops=1)
     state = Bystanders()
     for now_s in range(3):
-        state = step(state, now_s, receivers, is_contended=True)
+        state = step(state, now_s, receivers, heavy={"job"}, is_contended=True)
     assert (state.bulk, state.is_present) == ({"job"}, is_present)
 
 
 @pytest.mark.parametrize("service_level", [L1, L2])
 def test_a_job_counts_as_a_bulk_receiver_for_five_seconds_after_its_burst(service_level):
     service = {"web": Use(service_level, 1)}
-    state = step(Bystanders(), 0, service | {"job": Use(L2, 25, drops=5)}, is_contended=True)
+    state = step(Bystanders(), 0, service | {"job": Use(L2, 25, drops=5)}, heavy={"job"}, is_contended=True)
     for now_s in range(1, 10):
-        state = step(state, now_s, service, is_contended=False)
+        state = step(state, now_s, service, heavy=set(), is_contended=False)
         assert ("job" in state.bulk) == (now_s < 5)
         assert state.active == {"web"} | state.bulk
 
@@ -72,7 +72,7 @@ def test_one_drop_makes_no_bulk_receiver_of_a_service_beside_downloads_at_their_
     receivers = {"job": Use(L2, 90, cause=Cause.LIMIT, is_bulk=True), "web": Use(L1, 5, drops=1)}
     state = Bystanders()
     for now_s in range(2):
-        state = step(state, now_s, receivers, is_contended=True)
+        state = step(state, now_s, receivers, heavy={"job"}, is_contended=True)
     assert state.is_present
 
 
@@ -83,5 +83,5 @@ def test_bursts_without_drops_make_no_bystander_of_a_job(has_service):
         receivers["web"] = Use(L1, 1)
     state = Bystanders()
     for now_s in range(1, 20):
-        state = step(state, now_s, receivers, is_contended=True)
+        state = step(state, now_s, receivers, heavy={"job", "other"}, is_contended=True)
         assert bool(state.light) == has_service
