@@ -243,11 +243,13 @@ class Datapath:
         self._maps["nq_owners"].set(U32.pack(number), owner)
 
     def delete_slot(self, number: int) -> None:
-        """Delete a slot with its rules, clocks and counters. Packets that still select it count as unclassified."""
+        """Delete a slot with its rules, clocks, counters and weights. Packets that still select it count as unclassified."""
         for direction in Direction:
             self.set_rules(number, direction, ())
             for name in ("nq_slots", "nq_queues", "nq_counters"):
                 self._maps[name].set(_key(number, direction), b"")
+            if self._weights and self._weights.pop(_key(number, direction), None):
+                self._maps["nq_weights"].set(_key(number, direction), b"")
         self._maps["nq_owners"].delete(U32.pack(number))
 
     def siblings(self) -> dict[str, tuple[int, bool]]:

@@ -276,6 +276,17 @@ def test_a_pod_gets_a_share_in_proportion_to_its_weight_until_that_is_reset(path
     assert flows[0].bps(5, 6) == pytest.approx(100 * M / 11, rel=0.15)
 
 
+def test_a_new_pod_does_not_inherit_the_weight_of_its_slots_last_pod(path):
+    node = simulate(path, total_bps=100 * M)
+    path.set_weights({(PODS[0], TX): 10})
+    settings = path.slots()[PODS[0]]
+    path.delete_slot(PODS[0])
+    path.set_slot(PODS[0], settings)
+    flows = [node.window(pod, 10, 2 * FRAME, grows=True) for pod in PODS[:11]]
+    node.run(2)
+    assert flows[0].bps(1, 2) == pytest.approx(100 * M / 11, rel=0.15)
+
+
 def test_the_acks_of_twenty_pods_leave_an_upload_its_share(path):
     """Their own budgets for skipping the queue add up to more than the level."""
     total_bps = 4 * M
