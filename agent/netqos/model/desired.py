@@ -240,11 +240,6 @@ class DesiredState:
         return pods_by_limit
 
     @property
-    def teams(self) -> dict[Team, list[DesiredPod]]:
-        """The pods of each team that has a shared limit."""
-        return {Team(limit.namespace, limit.level): pods for limit, pods in self.shared_limits.items()}
-
-    @property
     def shares_by_namespace(self) -> bool:
         """Whether a full level is shared among the namespaces, and not among the pods."""
         return any(pod.weight for pod in self.pods)

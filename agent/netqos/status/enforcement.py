@@ -10,16 +10,19 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 
 from netqos.backend import Capabilities
+from netqos.engine.usage.record import pods_and_downloads
+from netqos.engine.usage.weights import yielding_teams
 from netqos.model.composed import PodView
 from netqos.model.desired import MARKS_SUBJECT, DesiredDirection
 from netqos.model.evidence import TrafficVerdict
 from netqos.model.finding_codes import Scope, effect_of
 from netqos.model.health import Finding, Severity
 from netqos.model.host_ingress import DOWNLOADS_SUBJECT, DOWNLOADS_UID
-from netqos.model.ids import WORKLOAD_PREFIX
-from netqos.model.levels import Direction, Level
+from netqos.model.ids import WORKLOAD_PREFIX, PodUid
+from netqos.model.levels import Direction, Level, PerDirection
 from netqos.model.mode import Mode
 from netqos.status.evidence import evidence_of
 from netqos.status.findings.collect import Findings
@@ -59,6 +62,13 @@ class Enforcement:
             if effect_of(finding.code).scope in _MANY_PODS
         ]
         self._blocked = {direction: self._find_blocked(direction) for direction in Direction}
+
+    @cached_property
+    def parts_bps(self) -> PerDirection[dict[PodUid, int]]:
+        """The rate of the team of each pod that yields to another team's higher weights."""
+        pods = pods_and_downloads(self.view.composition.desired) if self.view.composition else ()
+        uses = self.view.usage.latest.uses
+        return PerDirection(tx=yielding_teams(pods, uses.tx), rx=yielding_teams(pods, uses.rx))
 
     def levels(self, direction: Direction) -> Verdict:
         """Check whether the levels of a direction are enforced."""

@@ -86,8 +86,8 @@ def place(
     needs_exits = polices_sums or any(pod.packet_rates.tx is not None for pod in pods.values())
     exits = packet_rates.find_exits(desired, observed.devices) if needs_exits else packet_rates.NO_EXITS
     sharing = {
-        team: members
-        for team, all_pods in desired.teams.items()
+        Team(limit.namespace, limit.level): members
+        for limit, all_pods in desired.shared_limits.items()
         if (members := [owner for pod in all_pods if (owner := owner_of(pod.uid)) in pods])
     }
     shared = allocator.assign_shared(sharing)

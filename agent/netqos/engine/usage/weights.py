@@ -21,12 +21,14 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from netqos.engine.usage.light import unit_rate
-from netqos.engine.usage.record import is_busy
+from netqos.engine.usage.record import Use, is_busy
 from netqos.engine.usage.shares import Share
+from netqos.model.desired import DesiredPod
+from netqos.model.ids import PodUid
 from netqos.model.levels import Level
 from netqos.model.weights import MAX_POD_WEIGHT, Sharer
 
@@ -43,6 +45,22 @@ def choose(shares: Iterable[Share]) -> dict[Sharer, float]:
     for level_shares in by_level.values():
         weights |= _in_level(level_shares)
     return weights
+
+
+def yielding_teams(pods: Iterable[DesiredPod], uses: Mapping[PodUid, Use]) -> dict[PodUid, int]:
+    """Return for each pod its team's rate, if the pods of another team in its level have a higher weight."""
+    teams: dict[tuple[str, Level], list[PodUid]] = defaultdict(list)
+    for pod in pods:
+        if pod.uid in uses:
+            teams[pod.namespace, pod.level].append(pod.uid)
+    highest = {
+        level: max((use.weight for use in uses.values() if use.level is level), default=1) for level in Level
+    }
+    rates_bps: dict[PodUid, int] = {}
+    for (_namespace, level), uids in teams.items():
+        if max(uses[uid].weight for uid in uids) < highest[level]:
+            rates_bps |= dict.fromkeys(uids, round(sum(uses[uid].rate_bps for uid in uids)))
+    return rates_bps
 
 
 def _in_level(shares: Sequence[Share]) -> dict[Sharer, float]:

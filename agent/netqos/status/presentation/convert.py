@@ -21,7 +21,6 @@ from netqos.status import schema
 from netqos.status.enforcement import Enforcement, Verdict
 from netqos.status.evidence import evidence_of
 from netqos.status.override_changes import OverrideChange, describe_settings
-from netqos.status.presentation import held
 from netqos.status.rates.counter_deltas import CounterReading
 from netqos.status.view import AgentView, Moment, PathView
 
@@ -278,7 +277,7 @@ def _limit(pod_view: PodView, enforcement: Enforcement, direction: Direction) ->
         else None,
         held_by=cause.value if cause else "",
         held_shares={cause.value: share for cause, share in usage.shares(key).items()},
-        part_bps=held.part_bps(view, pod_view, direction) if cause is Cause.LEVEL else None,
+        part_bps=enforcement.parts_bps[direction].get(pod_view.uid) if cause is Cause.LEVEL else None,
         bps=limit.bps,
         source=limit.source,
         enforced_by=list(verdict.by),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple, assert_never
 
@@ -62,7 +61,7 @@ def describe(enforcement: Enforcement, pod: PodView) -> str:
     reasons = {answer.reason for answer in answers.values()}
     has_concern = any(reason.is_concern for reason in reasons)
     sentences = [*dict.fromkeys(_link_sentences(answers)), *full_link.other_users(view, pod)]
-    if causes := _causes(view, pod):
+    if causes := _causes(enforcement, pod):
         sentences.append(causes)
     elif full_directions := _directions_of_full_level(view, pod):
         sentences.append(
@@ -112,8 +111,9 @@ def _link_sentences(answers: Mapping[Direction, protection.Answer]) -> Iterator[
                 yield f"{answer.hint[0].upper()}{answer.hint[1:]}."
 
 
-def _causes(view: AgentView, pod: PodView) -> str:
+def _causes(enforcement: Enforcement, pod: PodView) -> str:
     """Return a sentence for each direction in which a pod is held, or one that says that this is unknown."""
+    view = enforcement.view
     usage = view.usage
     measured = [direction for direction in Direction if (pod.uid, direction) in usage.since_s]
     if not measured:
@@ -124,7 +124,7 @@ def _causes(view: AgentView, pod: PodView) -> str:
         for cause in possible_causes(view, pod, direction)
         if cause is usage.cause((pod.uid, direction))
     }
-    sentences = [_sentence(view, pod, direction, cause) for direction, cause in held.items()]
+    sentences = [_sentence(enforcement, pod, direction, cause) for direction, cause in held.items()]
     if Cause.LEVEL in held.values() and _is_in_l2_without_requests(pod):
         sentences.append(f"{_NO_REQUESTS}{_ASK_FOR_L1 if Level.L1 in pod.allowed_levels else ''}.")
     return " ".join(sentences)
@@ -150,7 +150,8 @@ def _is_in_l2_without_requests(pod: PodView) -> bool:
     return pod.level is Level.L2 and pod.level_source == KUBERNETES_CLASS
 
 
-def _sentence(view: AgentView, pod: PodView, direction: Direction, cause: Cause) -> str:
+def _sentence(enforcement: Enforcement, pod: PodView, direction: Direction, cause: Cause) -> str:
+    view = enforcement.view
     use = view.usage.waits[pod.uid, direction][-1].use
     verb = "would be" if view.observation else "is"
     start = f"This pod's {direction.pod_word} of {_rate(use.rate_bps)} {verb} held back by"
@@ -165,7 +166,7 @@ def _sentence(view: AgentView, pod: PodView, direction: Direction, cause: Cause)
         case Cause.SHARED_LIMIT:
             own = ", and its own limit" if use.is_at_limit else ""
             return f"{start} {_shared_limit(view, pod, direction)}: raise sharedLimits in policy.namespaces{own}."
-        case Cause.LEVEL if team_bps := part_bps(view, pod, direction):
+        case Cause.LEVEL if team_bps := enforcement.parts_bps[direction].get(pod.uid):
             return f"{start} {_part(view, pod, direction, team_bps)}."
         case Cause.LEVEL:
             return f"{start} its level {pod.level.name}{_level(view, pod, direction)}."
@@ -183,17 +184,6 @@ def _shared_limit(view: AgentView, pod: PodView, direction: Direction) -> str:
     )
     others = f", of which its other pods use {_rate(others_bps)}" if others_bps else ""
     return f"the shared limit of {_rate(pod.shared_bps(direction) or 0)} for {pod.namespace}{others}"
-
-
-def part_bps(view: AgentView, pod: PodView, direction: Direction) -> int | None:
-    """Return the rate of the pod's team, if the pods of another team in its level have a higher weight."""
-    uses = {uid: use for uid, use in view.usage.latest.uses[direction].items() if use.level is pod.level}
-    pods = view.composition.desired.pods if view.composition else ()
-    team = {pod.uid, *(other.uid for other in pods if other.namespace == pod.namespace)} & uses.keys()
-    own_weight = max((uses[uid].weight for uid in team), default=math.inf)
-    if all(use.weight <= own_weight for use in uses.values()):
-        return None
-    return round(sum(uses[uid].rate_bps for uid in team))
 
 
 def _part(view: AgentView, pod: PodView, direction: Direction, team_bps: int) -> str:
