@@ -60,6 +60,7 @@ from bench.packet_cost.marks import marks_cost
 from bench.packet_cost.shaping_cost import shaping_cost
 from bench.packet_cost.tc import packet_cost
 from bench.packet_cost.uplink_windows import uplink_windows_cost
+from bench.programs.busy_cpus import on_busy_cpus
 from bench.programs.report import programs
 from bench.rack.cases import rack
 from bench.rack.shared_uplink import shared_uplink
@@ -86,6 +87,7 @@ BENCHES: Mapping[str, Callable[[Options], list[Figure]]] = {
     "windows": windows,
     "downloads": downloads,
     "own-messages": own_messages,
+    "busy-cpus": on_busy_cpus,
     "programs": programs,
     "scenarios": scenarios,
     "teams": teams,
@@ -143,6 +145,7 @@ LONG = frozenset(
         "bbr",
         "bottleneck",
         "burst",
+        "busy-cpus",
         "delay",
         "downloads",
         "dry-run",
@@ -167,6 +170,7 @@ WITH_CASES = (
     "bbr",
     "bottleneck",
     "burst",
+    "busy-cpus",
     "delay",
     "downloads",
     "ebpf-guarantee",
@@ -284,7 +288,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="COMMIT",
         type=_commit,
         help="a commit to run beside the working tree: its ebpf in service, "
-        "and its daemon in rack, downloads, own-messages, edge-cost, status-cost (default there: the last release), "
+        "and its daemon in rack, downloads, own-messages, busy-cpus, edge-cost, status-cost (default there: the last release), "
         "windows (default there: windows off), programs (default there: 0.9.0) and loop-cost (default there: 0.4.0)",
     )
     parser.add_argument(

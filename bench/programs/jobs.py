@@ -113,8 +113,12 @@ def _curl(places: Places, data: Data, target: Path, *, connections: int = 1) -> 
         yield Transfer(download, lambda _: require_same_files(data.objects, target))
 
 
+RSYNC = Job("rsync", _rsync)
+PULL = Job("the host's pull", host_jobs.pull)
+DISTANT_PULL = Job("the host's pull from 20 ms away", host_jobs.pull, server_ms=20)
+
 VIRTUAL_TIME_JOBS = (
-    Job("rsync", _rsync),
+    RSYNC,
     Job("serial curl over 1 ms", _curl, max_added_ms=3),
     Job("serial curl over 4 ms", _curl, round_trip_ms=4, max_added_ms=3),
     Job("parallel curl", partial(_curl, connections=30)),
@@ -128,7 +132,7 @@ JOBS = (
     Job("HTTP/2", _http2),
     Job("aria2", _aria2),
     *VIRTUAL_TIME_JOBS,
-    Job("the host's pull", host_jobs.pull),
-    Job("the host's pull from 20 ms away", host_jobs.pull, server_ms=20),
+    PULL,
+    DISTANT_PULL,
     Job("the host's mounted store", host_jobs.mounted_store),
 )

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 
 from bench.programs import services
@@ -30,8 +30,7 @@ _SETUP = Setup(
 _ALONE_S = 3
 """The service runs for this long before the job.
 
-The agent needs up to 3 s before it watches the arrivals. It would see only the end of a download that began earlier,
-take that for a burst, and keep the whole headroom.
+The agent needs up to 3 s before it watches the arrivals.
 """
 _WARM_UP_S = 1
 """The service's first requests do not count, because they open connections and fill caches."""
@@ -44,14 +43,18 @@ class Run:
 
     alone_p50_ms: float
     p50_ms: float
+    p95_ms: float
     p99_ms: float
     job_s: float
 
 
-def measure(job: Job, shaper: str, data: Data) -> Run:
+def measure(
+    job: Job, shaper: str, data: Data, *, beside: Callable[[], AbstractContextManager[object]] = nullcontext
+) -> Run:
     """Run the job as the first one of a node. Raises an error if a program fails, or if a byte is wrong.
 
-    A used node would not do: its agent keeps headroom for a minute after a burst, and TCP caches what it has learnt.
+    A used node would not do: its agent remembers a heavy pod for five minutes, and TCP caches what it has learnt.
+    `beside` provides another load for as long as the service runs.
     """
     setup = _SETUP
     if shaper == UNSPLIT_CAKE:
@@ -64,7 +67,7 @@ def measure(job: Job, shaper: str, data: Data) -> Run:
         job.service.serving(rig, data) as start_clients,
     ):
         place = rig.node if transfer.is_on_host else rig.pod(_JOB_POD)
-        with shaped(rig, shaper, setup):
+        with shaped(rig, shaper, setup), beside():
             stop_clients = start_clients()
             time.sleep(_ALONE_S)
             start_s = time.monotonic()
@@ -77,6 +80,7 @@ def measure(job: Job, shaper: str, data: Data) -> Run:
     return Run(
         alone_p50_ms=1000 * alone.percentile_s(50),
         p50_ms=1000 * beside.percentile_s(50),
+        p95_ms=1000 * beside.percentile_s(95),
         p99_ms=1000 * beside.percentile_s(99),
         job_s=end_s - start_s,
     )

@@ -34,7 +34,7 @@ the rest of a download that began earlier for a burst.
 _WARM_UP_S = 0.5
 """Requests count from this long after a job's start."""
 _MIN_MEASURED_S = {Direction.TX: 1, Direction.RX: 2.2}
-"""The agent takes a download of under 2 s for a burst, and then keeps the whole ingress headroom."""
+"""The agent needs up to 2 s to find the pods that a download delays."""
 _CAKE_OPTIONS = "rtt 5ms no-split-gso"
 """CAKE's defaults suit an internet line: they aim at a queue of 5 ms, and split every GSO packet."""
 

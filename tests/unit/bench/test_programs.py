@@ -29,9 +29,9 @@ def test_only_the_working_tree_is_judged_and_by_the_base(p50_ms, p99_ms, job_s, 
     (case,) = Options(cases=("real time, serial curl over 1 ms",)).chosen(CASES)
     unshaped, base, tree = case.shapers("abc")
     runs = {
-        unshaped: [Run(alone_p50_ms=1, p50_ms=20, p99_ms=40, job_s=3)],
-        base: [Run(alone_p50_ms=1, p50_ms=6, p99_ms=base_ms, job_s=4) for base_ms in (7, 8, 200)],
-        tree: [Run(alone_p50_ms=1, p50_ms=p50_ms, p99_ms=p99_ms, job_s=job_s)],
+        unshaped: [Run(alone_p50_ms=1, p50_ms=20, p95_ms=30, p99_ms=40, job_s=3)],
+        base: [Run(alone_p50_ms=1, p50_ms=6, p95_ms=7, p99_ms=base_ms, job_s=4) for base_ms in (7, 8, 200)],
+        tree: [Run(alone_p50_ms=1, p50_ms=p50_ms, p95_ms=p99_ms, p99_ms=p99_ms, job_s=job_s)],
     }
     misses = [figure.what for figure in figures(case, runs, "abc") if figure.is_met is False]
     assert misses == [f"{case}, {tree}: {what}" for what in missed]
