@@ -2,11 +2,11 @@
 /* Decide how much a pod's senders may have in flight, and divide that among its connections by need.
  *
  *     path  = the level's rate * the shortest round trip
- *     queue = the total * the queue time * the level's rate / the link's rate
+ *     queue = the group's part of the total * the queue time
  *     bound = (path + queue) * the pod's weight / the weight of the active pods
  *
- * So all groups together cause one short queue. The connection's extra time (bound.h) is normally about 0. It lengthens
- * the queue time, or shortens the round trip.
+ * agent/netqos/engine/windows/level_rates.py estimates the level's rate and the group's part. The connection's extra time
+ * (bound.h) is normally about 0. It lengthens the queue time, or shortens the round trip.
  *
  * Each active connection may have an equal part of the bound. But a proxy's many light connections would leave most of it
  * unused. So the *needy* connections, which use much of their windows, divide among themselves what the others leave.
@@ -56,12 +56,6 @@ static __always_inline __u64 flight_time(const struct download *download)
 	return path_time(download) + queue_time(download);
 }
 
-/* Return the rate at which the group's part of the link's queue would drain in the queue time. */
-static __always_inline __u64 queue_rate(const struct settings *settings)
-{
-	return (__u64)settings->total_rate * settings->level_rate / (settings->link_rate ?: 1);
-}
-
 /* Return the pod's part of the bytes that arrive at `rate` in `time`. */
 static __always_inline __u64 pods_part(const struct download *download, __u64 rate, __u64 time)
 {
@@ -77,7 +71,7 @@ static __always_inline __u64 path_bytes(const struct download *download)
 
 static __always_inline __u64 queue_bytes(const struct download *download)
 {
-	return pods_part(download, queue_rate(download->settings), queue_time(download));
+	return pods_part(download, download->settings->queue_rate, queue_time(download));
 }
 
 /* Return the connection's part of its pod's `bytes`, after an ACK of `new_bytes`.

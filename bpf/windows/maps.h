@@ -60,7 +60,8 @@ struct settings {
 	__u32 level_rate; /* what the backend would give the group's receivers together */
 	__u32 link_rate;  /* what the link carries for all groups together, while this one has its level rate */
 	__u32 sure_rate;  /* up to which the group's windows grow also on a full link */
-	__u32 queue_time; /* the queue that all windows together may cause */
+	__u32 queue_rate; /* the group's windows may cause a queue of this rate times the queue time */
+	__u32 queue_time;
 	bool is_split;    /* the backend splits the group's GSO packets, and serves its pods in turns of one frame */
 };
 

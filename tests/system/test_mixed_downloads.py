@@ -30,12 +30,16 @@ GUARANTEE_PERCENT = 0.98 * 30
 
 
 @pytest.mark.parametrize("shaper", BACKENDS)
-@pytest.mark.parametrize("pod", [POD_IN_L1, POD_IN_L1.distant(), POD_IN_L2.distant()], ids=str)
-def test_a_service_stays_fast_beside_a_volume_and_a_pod_which_both_keep_their_guarantee(pod, shaper):
-    (run,) = mixed.measure([VOLUME, pod], shaper, seeds=1)
+@pytest.mark.parametrize(
+    "pods",
+    [[POD_IN_L1], [POD_IN_L1.distant()], [POD_IN_L2.distant()], [POD_IN_L1, POD_IN_L2]],
+    ids=lambda pods: " and ".join(map(str, pods)),
+)
+def test_a_service_stays_fast_beside_a_volume_and_pods_which_all_keep_their_guarantee(pods, shaper):
+    (run,) = mixed.measure([VOLUME, *pods], shaper, seeds=1)
     print(run)
-    assert run.p50_ms <= 5
-    service_percent = 1 if pod.level is Level.L1 else 0  # of the same guarantee
+    assert run.p95_ms <= 5
+    service_percent = 1 if pods[0].level is Level.L1 else 0  # of the same guarantee
     assert min(run.job_percents) + service_percent >= 0.95 * GUARANTEE_PERCENT
     assert sum(run.job_percents) >= 88
 

@@ -42,6 +42,8 @@ class GroupRates(NamedTuple):
     level_bps: int
     link_bps: int
     sure_bps: int = 0
+    queue_part: float = 1
+    """The group's part of the short queue that the windows allow for."""
 
 
 class Treatment(enum.Enum):

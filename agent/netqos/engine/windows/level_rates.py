@@ -6,12 +6,16 @@ confirms itself. One that is too high only lets the backend's queue grow. So eve
 For example, the total is 1000 and L2's guarantee is 200. A pod in L0 receives 50, a service in L1 100, and a job in L2
 all that is left. When a job in L1 starts, the level rate of its group is 1000 - 50 - 100 - 200 = 650.
 
-The rates are up to a second old, so the level rates can add up to more than the link carries. That does no harm while
-the backend shapes all heavy traffic, because it keeps the link from filling. It does not shape the host's downloads.
-Beside those, a group also gets a *link rate*: its windows stop growing while all groups together receive that much.
+The rates are up to a second old, so the level rates can add up to more than the link carries. A group therefore also
+gets a *link rate*: its windows stop growing while all groups together receive that much. Here it is 650 + 200 = 850.
 
 On a full link, a group's windows still grow up to its *sure rate*, or the windows would decide the levels' shares.
 That rate is the group's part of its level's guarantee, or its whole level rate while a lower level borrows.
+
+The windows also allow for a short queue. While the backend shapes all heavy traffic, that queue forms on the node, where
+services pass it. Each group then gets all of it, because a level without a backlog loses up to 3 points of the link
+to the others. No backend shapes the rest of the host, such as a volume's reads. While that is heavy, the queues form on
+the link, so the groups divide one queue by their rates.
 """
 
 from __future__ import annotations
@@ -28,6 +32,9 @@ from netqos.model.windows import REST_OF_HOST_UID, Group, GroupRates
 _GUARANTEE_MARGIN: Final = 1.06
 """Windows may cost a few percent of the level rate, which must not come out of a guarantee."""
 
+_SURE_MARGIN: Final = 1.03
+"""This only makes up for the loss that bpf/windows/bound.h tolerates. With more, three busy levels would overfill the link."""
+
 
 class Ingress(NamedTuple):
     """The node's ingress. `latest_bps` has the levels' shaped rates, measured after `uses`, or is None."""
@@ -41,9 +48,6 @@ class Ingress(NamedTuple):
 
 def group_rates(members: Mapping[Group, Set[PodUid]], ingress: Ingress) -> dict[Group, GroupRates]:
     """Return the rates of the groups that get a lease. `members` has the receivers whose traffic the programs see."""
-    level_rates = {group: level_rate(group, own, ingress) for group, own in members.items()}
-    if REST_OF_HOST_UID not in ingress.heavy:
-        return {group: GroupRates(bps, bps, bps) for group, bps in level_rates.items()}
     by_level = {level: {uid for uid, use in ingress.uses.items() if use.level is level} for level in Level}
 
     def present_bps(uids: Set[PodUid]) -> int:
@@ -51,17 +55,17 @@ def group_rates(members: Mapping[Group, Set[PodUid]], ingress: Ingress) -> dict[
 
     counted = set[PodUid]().union(*members.values())
     room_bps = ingress.total_bps - present_bps(ingress.uses.keys() - counted)
-    borrowing = [
-        level for level in Level if present_bps(by_level[level]) > ingress.bands[level].guarantee_bps
-    ]
+    due_bps = ingress.bands.map(lambda band: round(_SURE_MARGIN * band.guarantee_bps))
+    borrowing = [level for level in Level if present_bps(by_level[level]) > due_bps[level]]
     rates = {}
     for group, own in members.items():
-        level_bps = level_rates[group]
-        link_bps = min(level_bps + present_bps(counted - own), room_bps)
-        sure_bps = _with_margin(ingress.bands[group.level]) - present_bps(by_level[group.level] - own)
+        level_bps = level_rate(group, own, ingress)
+        link_bps = max(level_bps, min(level_bps + present_bps(counted - own), room_bps))
+        sure_bps = due_bps[group.level] - present_bps(by_level[group.level] - own)
         if any(level.value > group.level.value for level in borrowing):
             sure_bps = level_bps
-        rates[group] = GroupRates(level_bps, max(level_bps, link_bps), max(sure_bps, 0))
+        queue_part = level_bps / max(link_bps, 1) if REST_OF_HOST_UID in ingress.heavy else 1
+        rates[group] = GroupRates(level_bps, link_bps, max(sure_bps, 0), queue_part)
     return rates
 
 
@@ -87,11 +91,7 @@ def level_rate(group: Group, members: Set[PodUid], ingress: Ingress) -> int:
     ceiling_bps = (
         ingress.total_bps if group is Group.HOST else band.ceiling_bps
     )  # no ceiling holds unshaped traffic
-    return min(max(round(left_bps), _with_margin(band)), ceiling_bps)
-
-
-def _with_margin(band: Band) -> int:
-    return round(_GUARANTEE_MARGIN * band.guarantee_bps)
+    return min(max(round(left_bps), round(_GUARANTEE_MARGIN * band.guarantee_bps)), ceiling_bps)
 
 
 def _weight(ingress: Ingress, uids: Set[PodUid]) -> float:

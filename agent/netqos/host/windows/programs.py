@@ -41,7 +41,7 @@ _MIN_QUEUE_S: Final = 0.0005
 _MAX_QUEUE_S: Final = 0.002
 """The windows allow for a queue of about one and a half GSO packets, within these times."""
 
-_SETTINGS: Final = struct.Struct("=QIIIII?")
+_SETTINGS: Final = struct.Struct("=QIIIIII?")
 _MEMBERSHIP: Final = struct.Struct("=II??")
 _CONNECTION: Final = struct.Struct("=4xIQ")
 _ESTABLISHED: Final = 3  # enum stage
@@ -146,11 +146,14 @@ class WindowPrograms(PodPrograms):
                 group: _SETTINGS.pack(
                     round((time.monotonic() + LEASE_S) * _US_PER_S),
                     total_bps // _BPS_PER_BYTE_PER_MS,
-                    *(rate_bps // _BPS_PER_BYTE_PER_MS for rate_bps in own_rates),
+                    own.level_bps // _BPS_PER_BYTE_PER_MS,
+                    own.link_bps // _BPS_PER_BYTE_PER_MS,
+                    own.sure_bps // _BPS_PER_BYTE_PER_MS,
+                    round(own.queue_part * total_bps) // _BPS_PER_BYTE_PER_MS,
                     round(queue_s * _US_PER_S),
                     group in split_groups,
                 )
-                for group, own_rates in rates.items()
+                for group, own in rates.items()
             }
         )
 

@@ -59,12 +59,12 @@ def test_a_rival_is_due_its_weighted_share():
 def test_the_link_rate_adds_the_other_groups_but_not_the_traffic_that_the_programs_miss():
     uses = {"service": Use(L1, 10), "job": Use(L2, 50), REST_OF_HOST_UID: Use(L0, 40)}
     ingress = Ingress(100, BANDS, uses, {"job", REST_OF_HOST_UID})
-    assert group_rates({Group.L2: {"job"}}, ingress) == {Group.L2: (50, 50, 21)}
+    assert group_rates({Group.L2: {"job"}}, ingress) == {Group.L2: (50, 50, 21, 1)}
     both = group_rates({Group.L2: {"job"}, Group.HOST: {REST_OF_HOST_UID}}, ingress)
-    assert both == {Group.L2: (50, 90, 21), Group.HOST: (70, 90, 70)}
+    assert both == {Group.L2: (50, 90, 21, 5 / 9), Group.HOST: (70, 90, 70, 7 / 9)}
 
 
-@pytest.mark.parametrize(("l2_bps", "sure_bps"), [(20, 22), (25, 50)])
+@pytest.mark.parametrize(("l2_bps", "sure_bps"), [(20, 21), (25, 50)])
 def test_on_a_full_link_a_group_gets_the_rest_of_its_guarantee_and_what_a_lower_level_borrows(
     l2_bps, sure_bps
 ):
@@ -78,7 +78,7 @@ def test_on_a_full_link_a_group_gets_the_rest_of_its_guarantee_and_what_a_lower_
     assert group_rates({Group.L1: {"job"}}, ingress)[Group.L1].sure_bps == sure_bps
 
 
-def test_without_a_download_of_the_host_only_the_level_rate_holds_a_group():
+def test_while_all_heavy_traffic_is_shaped_each_group_has_a_whole_queue():
     uses = {"job": Use(L1, 70), "batch": Use(L2, 20), REST_OF_HOST_UID: Use(L0, 0)}
     rates = group_rates({Group.L1: {"job"}, Group.L2: {"batch"}}, Ingress(100, BANDS, uses, {"job", "batch"}))
-    assert rates == {Group.L1: (80, 80, 80), Group.L2: (30, 30, 30)}
+    assert rates == {Group.L1: (80, 100, 31, 1), Group.L2: (30, 100, 21, 1)}
