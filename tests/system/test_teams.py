@@ -60,6 +60,7 @@ BY_POD = {tuple(LARGE): at_least(0.8 * TOTAL_BPS)}
 def test_a_small_team_gets_its_part_and_lends_what_it_does_not_need(direction, shaper):
     """Shared by pod, the small team gets 9%, its stream loses up to 80%, and the light pod's p99 is 2.3 to 9.5 ms."""
     result = teams.measure(teams.Case(TOTAL_BPS, direction, shaper, "namespace"))
+    print(result)
     assert result.small_percent == pytest.approx(50, rel=0.15)
     assert min(result.both_percent, result.alone_percent, result.beside_stream_percent) >= 93
     assert result.stream_percent >= 99

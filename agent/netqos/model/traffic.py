@@ -66,8 +66,8 @@ class Decision:
 
     `room_bps` is the capacity left for shaped traffic, or None if the total is fixed. `guarantees_bps` are the
     levels' guarantees within this point's share of a shared total, or None if it has its own total. `headroom_bps` is
-    the part of `room_bps` that no level may borrow (`netqos.engine.control.headroom`), except in the pause between two
-    bursts. Only its start and end count as a change.
+    the part of `room_bps` that no level may borrow (`netqos.engine.control.headroom`).
+    Only its start and end count as a change.
     """
 
     unit: Unit

@@ -1,4 +1,4 @@
-"""Resolve a pod's `sharedLimits`, and report the shared limits and parts that cannot be enforced."""
+"""Resolve a pod's `sharedLimits`, and report the shared limits and weights that cannot be enforced."""
 
 from __future__ import annotations
 

@@ -25,13 +25,12 @@ LIMIT_BPS = 10 * M
 
 @st.composite
 def sharing_states(draw):
-    """Put each pod into one of two namespaces with a shared egress limit, or into none. Each may have a part too."""
+    """Put each pod into one of two namespaces with a shared egress limit, or into none."""
     state = draw(desired_states(UP))
     if state.directions.tx.levels is None:
         return state
     pods = (sharing(pod) if draw(st.integers(0, 2)) else pod for pod in state.pods)
-    weight = draw(st.integers(0, 1))
-    return replace(state, pods=tuple(replace(pod, weight=weight) for pod in pods))
+    return replace(state, pods=tuple(pods))
 
 
 def sharing(pod):

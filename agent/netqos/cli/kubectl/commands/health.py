@@ -314,7 +314,13 @@ def _show_findings(screen: Screen, answer: Json, *, is_detailed: bool) -> None:
 
 
 def _show_pod_namespaces_command(screen: Screen, name: str, namespace: str) -> None:
-    screen.prose("     ", Span("with your chart and its installed version, that is:", "dim"), hang=5)
+    screen.prose(
+        "     ",
+        Span(
+            "once the node runs ebpf, this command sets it. Name your chart and its installed version:", "dim"
+        ),
+        hang=5,
+    )
     arguments = f"--version VERSION --reuse-values --set config.{_POD_NAMESPACES}=/run/netns"
     screen.command(f"helm upgrade {name} CHART -n {namespace} {arguments}", indent=5)
 
