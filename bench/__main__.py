@@ -288,8 +288,9 @@ def _parser() -> argparse.ArgumentParser:
         metavar="COMMIT",
         type=_commit,
         help="a commit to run beside the working tree: its ebpf in service, "
-        "and its daemon in rack, downloads, own-messages, busy-cpus, edge-cost, status-cost (default there: the last release), "
-        "windows (default there: windows off), programs (default there: 0.9.0) and loop-cost (default there: 0.4.0)",
+        "and its daemon in rack, downloads, own-messages, busy-cpus, edge-cost, "
+        "status-cost (default there: the last release), windows (default there: windows off), "
+        "programs (default there: 0.9.0) and loop-cost (default there: 0.4.0)",
     )
     parser.add_argument(
         "--first-seed",

@@ -243,7 +243,10 @@ class Datapath:
         self._maps["nq_owners"].set(U32.pack(number), owner)
 
     def delete_slot(self, number: int) -> None:
-        """Delete a slot with its rules, clocks, counters and weights. Packets that still select it count as unclassified."""
+        """Delete a slot with its rules, clocks, counters and weights.
+
+        Packets that still select it count as unclassified.
+        """
         for direction in Direction:
             self.set_rules(number, direction, ())
             for name in ("nq_slots", "nq_queues", "nq_counters"):

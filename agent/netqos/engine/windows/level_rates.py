@@ -12,7 +12,7 @@ gets a *link rate*: its windows stop growing while all groups together receive t
 On a full link, a group's windows still grow up to its *sure rate*, or the windows would decide the levels' shares.
 That rate is the group's part of its level's guarantee, or its whole level rate while a lower level borrows.
 
-The windows also allow for a short queue. While the backend shapes all heavy traffic, that queue forms on the node, where
+The windows also allow for a short queue. While the backend shapes all heavy traffic, it forms on the node, where
 services pass it. Each group then gets all of it, because a level without a backlog loses up to 3 points of the link
 to the others. No backend shapes the rest of the host, such as a volume's reads. While that is heavy, the queues form on
 the link, so the groups divide one queue by their rates.
@@ -33,7 +33,7 @@ _GUARANTEE_MARGIN: Final = 1.06
 """Windows may cost a few percent of the level rate, which must not come out of a guarantee."""
 
 _SURE_MARGIN: Final = 1.03
-"""This only makes up for the loss that bpf/windows/bound.h tolerates. With more, three busy levels would overfill the link."""
+"""This makes up for the loss that bpf/windows/bound.h tolerates. With more, three busy levels overfill the link."""
 
 
 class Ingress(NamedTuple):
