@@ -21,7 +21,7 @@ LINK = Line(kind="link", rate_bps=100 * M, round_trip_us=500, buffer_bytes=500_0
 DISTANCE_MS = 20
 
 _REQUESTS = open_loop.Demand(direction=Direction.RX, rate_bps=M, sizes={open_loop.SMALL_BYTES: 1})
-_ALONE_S, _WARM_UP_S, _MEASURED_S = 3.0, 4.0, 4.0
+_ALONE_S, _WARM_UP_S, _MEASURED_S = 3.0, 2.0, 4.0
 _SEGMENT_BYTES, _FRAME_BYTES = 1448, 1514
 
 
