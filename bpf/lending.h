@@ -72,13 +72,24 @@ static __always_inline __s64 headroom_at(__u32 point_index, __s64 now)
 	return headroom && now < headroom->expires ? headroom->rate : 0;
 }
 
+/* Return what the levels below level `i` use of their guarantees. */
+static __always_inline __s64 kept_for_lower_levels(const struct point *point, const struct policy *policy, int i)
+{
+	__s64 kept = 0;
+
+#pragma unroll
+	for (int lower = i + 1; lower < LEVELS; lower++)
+		kept += min(point->use[lower], policy->guarantee[lower]);
+	return kept;
+}
+
 /* A level yields to all that the levels above it use, and to the guaranteed use of those below. */
 static __always_inline bool set_rates(struct point *point, __u32 point_index, const struct policy *policy, __s64 headroom,
 				      __s64 now)
 {
 	__s64 elapsed = begin_epoch(point, now);
 	__s64 *use = point->use;
-	__s64 total, kept1, kept2, left[LEVELS];
+	__s64 left;
 	__u64 weight;
 
 	if (elapsed <= 0)
@@ -94,16 +105,17 @@ static __always_inline bool set_rates(struct point *point, __u32 point_index, co
 		use[i] = average(use[i], rate, weight);
 	}
 
-	total = policy->total - point->host_use - headroom;
-	kept1 = min(use[1], policy->guarantee[1]);
-	kept2 = min(use[2], policy->guarantee[2]);
-	left[0] = total - kept1 - kept2;
-	left[1] = total - use[0] - kept2;
-	left[2] = total - use[0] - use[1];
+	left = policy->total - point->host_use - headroom;
 #pragma unroll
 	for (int i = 0; i < LEVELS; i++) {
-		point->rate[i] = clamp(left[i], policy->guarantee[i], policy->ceiling[i]);
-		ONCE(point->cost[i]) = cost_of(point->rate[i]);
+		__s64 rate = clamp(left - kept_for_lower_levels(point, policy, i), policy->guarantee[i], policy->ceiling[i]);
+
+		/* A busy level's use follows its rate at once. While an average lagged, a lower level would get a rise too. */
+		if (has_packets_to_leave(level_queue(point_index, i), now))
+			use[i] = max(use[i] + rate - point->rate[i], 0);
+		left -= use[i];
+		point->rate[i] = rate;
+		ONCE(point->cost[i]) = cost_of(rate);
 	}
 	return true;
 }
