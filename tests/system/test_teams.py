@@ -87,7 +87,8 @@ def test_weights_limits_and_the_other_levels_guarantee_hold_together(backend):
             tuple(large): about(12 * M, 0.15),
             "large0": at_most(0.55 * M),
         }
-        assert_after(5, counting, expected)
+        # In 2 s, one GSO packet more or less is over a tenth of what the limit of 500k allows.
+        assert_rates(counting, expected, settle_s=5, windows=1, window_s=5)
 
 
 @on_both
