@@ -27,6 +27,9 @@ from netqos.model.levels import Level, PerLevel
 HEAVY_SHARE: Final = 0.5
 """From this part of the total, a receiver is heavy even if the link was never full, as beside a slower line."""
 
+MIN_HOST_SHARE: Final = 0.05
+"""Below this part of the total, the host's unshaped traffic is never heavy, however small L0's guarantee is."""
+
 MOSTLY: Final = 2 / 3
 """A level fills the link only if this part of its traffic arrived while the link was full."""
 
@@ -59,6 +62,12 @@ def step(state: HeavyReceivers, now_s: float, heavy: Set[PodUid]) -> HeavyReceiv
         heavy_at_s=earlier | dict.fromkeys(heavy, now_s),
         confirmed=state.confirmed.intersection(earlier) | repeated,
     )
+
+
+def is_host_heavy(rate_bps: float, *, total_bps: int, guarantee_bps: int) -> bool:
+    """Judge the host's unshaped traffic. Beside busy lower levels, even a volume gets only the guarantee of L0."""
+    least_bps = min(HEAVY_SHARE * total_bps, LIGHT_SHARE * guarantee_bps)
+    return rate_bps >= max(least_bps, MIN_HOST_SHARE * total_bps)
 
 
 def find(

@@ -6,8 +6,7 @@ import math
 
 from netqos.engine.control.step import rates_between
 from netqos.engine.usage.bystanders import BULK_TAIL_S, MIN_ACTIVE_S
-from netqos.engine.usage.heavy import HEAVY_SHARE
-from netqos.engine.usage.light import LIGHT_SHARE
+from netqos.engine.usage.heavy import HEAVY_SHARE, is_host_heavy
 from netqos.engine.usage.record import Use
 from netqos.engine.windows.level_rates import Ingress
 from netqos.model.desired import DesiredState
@@ -58,9 +57,7 @@ class WindowTraffic:
             if uses[uid].rate_bps > 8 * THIN_BYTES_PER_S:  # every node has heartbeats and watches
                 self._host_active_s[uid] = sources.clock.monotonic()
         heavy = self._usage.heavy.within(BULK_TAIL_S)
-        # Beside busy lower levels, a volume gets only the guarantee of L0, which can be far below half of the total.
-        least_bps = min(HEAVY_SHARE * total_bps, LIGHT_SHARE * bands.l0.guarantee_bps)
-        if rest_of_host_bps > max(least_bps, 8 * THIN_BYTES_PER_S):
+        if is_host_heavy(rest_of_host_bps, total_bps=total_bps, guarantee_bps=bands.l0.guarantee_bps):
             self._host_heavy_s = sources.clock.monotonic()
         if sources.clock.monotonic() - self._host_heavy_s <= BULK_TAIL_S:
             heavy.add(REST_OF_HOST_UID)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from netqos.engine.usage.heavy import KEEP_S, REPEAT_S, HeavyReceivers, find, step
+from netqos.engine.usage.heavy import KEEP_S, REPEAT_S, HeavyReceivers, find, is_host_heavy, step
 from netqos.engine.usage.record import Cause, Link, Use, with_shares
 from netqos.model.desired import Band
 from netqos.model.host_ingress import DOWNLOADS_UID
@@ -59,3 +59,11 @@ def test_a_receiver_is_confirmed_by_its_second_heavy_interval_and_stays_for_minu
     assert state.within(0) == {"rare"}
     assert step(state, 19 + KEEP_S, set()).confirmed == {"job"}
     assert not step(state, 20 + KEEP_S, {"job"}).confirmed
+
+
+@pytest.mark.parametrize(("guarantee_bps", "least_bps"), [(0, 5), (40, 30), (90, 50)])
+def test_the_host_is_heavy_near_its_guarantee_but_not_with_a_trickle(guarantee_bps, least_bps):
+    heavy_rates = [
+        bps for bps in range(100) if is_host_heavy(bps, total_bps=100, guarantee_bps=guarantee_bps)
+    ]
+    assert heavy_rates == list(range(least_bps, 100))
