@@ -10,8 +10,10 @@ from netqos.model.levels import Level
 from netqos.rig.daemon import netqosctl, workload
 from netqos.rig.networks import NETWORKS, NODE, OUTSIDE, SECOND_WIRE, WIRE, Network
 from netqos.rig.node import Rig
+from testbed.namespaces.batch_jobs import Job, batch_jobs
 from testbed.namespaces.cgroup_sockets import InCgroup
 from testbed.namespaces.checked_download import checked_download
+from testbed.namespaces.hop_line import add_line
 from testbed.waiting import pause, wait_until
 from tests.system.pulls import shaped_bytes
 from tests.system.window_node import (
@@ -202,19 +204,29 @@ def test_a_host_network_pod_in_l2_is_a_receiver_of_its_own(backend):
 @on_both
 @on_both_hooks
 def test_a_pulls_window_stays_low_while_headroom_slows_it(backend, hook):
-    """The pull gets less than its level's rate. Only its wait on the node shows that a larger window would not help."""
-    with host_node(backend, hook) as (rig, daemon):
+    """The pull gets less than its level's rate. Only its wait on the node shows that a larger window would not help.
+
+    The job causes the headroom, because its connections are older than the daemon and this kernel cannot adopt them.
+    The pull must neither wait nor lose packets on the link, because either would raise its window. So the link's queue
+    is short, and has room for the packets that tc drops. ebpf drops few, and takes no headroom on so fast a link.
+    """
+    with host_node(backend, hook) as (rig, daemon), contextlib.ExitStack() as stack:
+        add_line(rig, 35_000_000 if backend == "tc" else 30_600_000, queue_ms=2)
+        stack.enter_context(batch_jobs([(Job(64), [rig.pod("job")])], rig.wire))
         daemon.start(timeout_s=120)
+        expect_bounded(rig, port=PULL)
 
         def pull_window():
             return window_of(rig.node, rig.wire, rig.wire.address, port=PULL)
 
         def has_headroom():
+            """A tenth of the total is three times the loss from which a window would grow."""
             pull_window()
-            return daemon.client.get("/v1/status")["directions"]["rx"]["headroom_bps"] >= 6_000_000
+            return daemon.client.get("/v1/status")["directions"]["rx"]["headroom_bps"] >= 3_000_000
 
-        wait_until(has_headroom)
-        assert max(pull_window() for _ in range(3)) < LOW_BYTES / 2
+        for _ in range(3):
+            wait_until(has_headroom)
+            assert pull_window() < LOW_BYTES / 2
 
 
 def test_a_critical_service_is_left_alone():

@@ -78,6 +78,7 @@ def download_with_late_packet(receiver, server, address, late_bytes, *, device=U
         return repeat_late(download, server, late_bytes, device)
 
 
+@pytest.mark.real_clock
 @pytest.mark.parametrize("backend", ["tc", pytest.param("ebpf", marks=pytest.mark.kernel("fq"))])
 def test_a_strict_node_passes_a_late_packet_only_thanks_to_the_keep_alive(backend):
     """Before Linux 5.11, the maps also need the right that the chart grants with `memlock=true`."""
