@@ -26,7 +26,7 @@ def on_busy_cpus(options: Options) -> list[Figure]:
     with scratch_folder("data") as folder:
         data = Data(folder)
         for job, _, shaper in product(jobs, range(options.runs), shapers):
-            runs[job.name, shaper].append(measure(job, shaper, data, beside=busy_cpus))
+            runs[job.name, shaper].append(measure(job, shaper, data, load=busy_cpus))
     beside_job_ms = [run.p95_ms for run in runs.get((RSYNC.name, TC), ())]
     figures = []
     for (name, shaper), own_runs in runs.items():

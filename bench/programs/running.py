@@ -49,12 +49,12 @@ class Run:
 
 
 def measure(
-    job: Job, shaper: str, data: Data, *, beside: Callable[[], AbstractContextManager[object]] = nullcontext
+    job: Job, shaper: str, data: Data, *, load: Callable[[], AbstractContextManager[object]] = nullcontext
 ) -> Run:
     """Run the job as the first one of a node. Raises an error if a program fails, or if a byte is wrong.
 
     A used node would not do: its agent remembers a heavy pod for five minutes, and TCP caches what it has learnt.
-    `beside` provides another load for as long as the service runs.
+    `load` provides another load for as long as the service runs.
     """
     setup = _SETUP
     if shaper == UNSPLIT_CAKE:
@@ -67,7 +67,7 @@ def measure(
         job.service.serving(rig, data) as start_clients,
     ):
         place = rig.node if transfer.is_on_host else rig.pod(_JOB_POD)
-        with shaped(rig, shaper, setup), beside():
+        with shaped(rig, shaper, setup), load():
             stop_clients = start_clients()
             time.sleep(_ALONE_S)
             start_s = time.monotonic()

@@ -28,8 +28,7 @@ _MIN_REQUESTS = 500
 _ALONE_S = {Direction.TX: 1.2, Direction.RX: 3}
 """The service runs for this long before the first job starts.
 
-ebpf needs a second to recognise a new service. The agent needs up to three before it watches arrivals, and would take
-the rest of a download that began earlier for a burst.
+ebpf needs a second to recognise a new service. The agent needs up to three before it watches arrivals.
 """
 _WARM_UP_S = 0.5
 """Requests count from this long after a job's start."""
